@@ -4,7 +4,7 @@ use super::LOG;
 use super::arrivals::{ARRIVED_BYTES_MAX, Arrivals, Request};
 use super::clock::Clock;
 use super::condition::{Condition, Observed};
-use super::courier::{FullKeys, Waybill};
+use super::courier::{Allowances, Waybill};
 use super::definition::{Actor, FullName};
 use super::depot::{Depot, Loaded};
 use super::holds::ScopedKey;
@@ -164,7 +164,7 @@ pub(super) struct ActorHost<A: Actor> {
     suspended: Suspended<A>,
     upkeep: Upkeep<A>,
     depot: Depot,
-    deliveries: Background<(Waybill, Result<FullKeys, CallError>)>,
+    deliveries: Background<(Waybill, Result<Allowances, CallError>)>,
     unacknowledged: BTreeMap<Incarnation, u64>,
     /// The times of the alarms `Deadline` and `ActorTimer`.
     alarms: [Option<Time>; 2],

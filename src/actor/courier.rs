@@ -2,13 +2,14 @@
 //!
 //! Each stream has at most one *run* of messages on its way, which begins at its first message.
 //!
-//! A receiver names the keys of a delivery that are [full](super::shares). The courier then *probes* each such key until
-//! that has ended: it sends a message with the lowest number, which every receiver takes for a repetition.
+//! A receiver names the keys of a delivery that have a backlog, each with its [allowance](super::shares). The courier
+//! counts what it holds for such a key, because handlers can send faster than messages travel. It *probes* the key until
+//! the backlog has ended: it sends a message with the lowest number, which every receiver takes for a repetition.
 
 use super::mail::{Number, StoredMessage};
 use nodewright::CallError;
 use nodewright::component::Time;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// A run takes messages up to this size, or one larger message.
@@ -26,8 +27,8 @@ type Lane = (u16, u64, String);
 /// The first messages of the stream of one shard.
 pub(super) type Run = (u16, Vec<(Number, StoredMessage)>);
 
-/// The keys that receivers have called full.
-pub(super) type FullKeys = BTreeSet<String>;
+/// The keys with a backlog, each with the bytes that it can still take.
+pub(super) type Allowances = BTreeMap<String, u64>;
 
 /// A receiving type, and a key.
 pub(super) type Receiver = (String, String);
@@ -49,6 +50,15 @@ impl Waybill {
     }
 }
 
+/// What the courier knows of a key with a backlog.
+struct Backlog {
+    allowance: u64,
+    /// The size of the key's messages in the lanes.
+    held: u64,
+    /// The time of the next probe. `None` while that is on its way.
+    probe_at: Option<Time>,
+}
+
 #[derive(Default)]
 pub(super) struct Courier {
     /// A lane exists while it has messages. It is then ready, resting, or on its way.
@@ -58,8 +68,7 @@ pub(super) struct Courier {
     travelling_bytes: usize,
     /// The lanes whose last run has failed, since when they fail, and why.
     failing: BTreeMap<Lane, (Time, String)>,
-    /// The full keys, each with the time of its next probe. `None` while that is on its way.
-    full: BTreeMap<Receiver, Option<Time>>,
+    backlogs: BTreeMap<Receiver, Backlog>,
 }
 
 impl Courier {
@@ -68,7 +77,7 @@ impl Courier {
     }
 
     pub(super) fn full_keys(&self) -> impl Iterator<Item = &Receiver> {
-        self.full.keys()
+        self.backlogs.iter().filter(|(_, backlog)| backlog.held >= backlog.allowance).map(|(receiver, _)| receiver)
     }
 
     /// Describes a stream that has made no progress for a while.
@@ -78,6 +87,9 @@ impl Courier {
     }
 
     pub(super) fn add(&mut self, lane: Lane, number: Number, message: StoredMessage) {
+        if let Some(backlog) = backlog_of(&mut self.backlogs, &lane, &message) {
+            backlog.held += message.bytes() as u64;
+        }
         if !self.lanes.contains_key(&lane) {
             self.ready.push_back(lane.clone());
         }
@@ -85,7 +97,9 @@ impl Courier {
     }
 
     pub(super) fn close(&mut self, shard: u16) {
-        self.lanes.retain(|lane, _| lane.0 != shard);
+        for (lane, waiting) in self.lanes.extract_if(.., |lane, _| lane.0 == shard) {
+            waiting.iter().for_each(|(_, message)| release(&mut self.backlogs, &lane, message));
+        }
         self.failing.retain(|lane, _| lane.0 != shard);
     }
 
@@ -118,8 +132,8 @@ impl Courier {
     }
 
     fn probes(&mut self, now: Time) -> impl Iterator<Item = (Waybill, Vec<Run>)> {
-        self.full.iter_mut().filter_map(move |((to_type, key), at)| {
-            at.take_if(|at| *at <= now)?;
+        self.backlogs.iter_mut().filter_map(move |((to_type, key), backlog)| {
+            backlog.probe_at.take_if(|at| *at <= now)?;
             let waybill = Waybill { to_type: to_type.clone(), probed: Some(key.clone()), ..Waybill::default() };
             let message = StoredMessage { id: 0, from: String::new(), to: key.clone(), body: Default::default() };
             Some((waybill, vec![(0, vec![(Number::default(), message)])]))
@@ -130,18 +144,26 @@ impl Courier {
     pub(super) fn ended(
         &mut self,
         waybill: Waybill,
-        outcome: &Result<FullKeys, CallError>,
+        outcome: &Result<Allowances, CallError>,
         now: Time,
     ) -> Vec<(Lane, Number)> {
         self.travelling_bytes -= waybill.bytes;
         if let Some(key) = waybill.probed {
-            let is_full: bool = outcome.as_ref().ok().is_none_or(|full| full.contains(&key));
+            let has_ended: bool = outcome.as_ref().is_ok_and(|allowances| !allowances.contains_key(&key));
             let receiver: Receiver = (waybill.to_type.clone(), key);
-            self.full.remove(&receiver);
-            self.full.extend(is_full.then_some((receiver, Some(now + PROBE_AFTER))));
+            if has_ended {
+                self.backlogs.remove(&receiver);
+            } else if let Some(backlog) = self.backlogs.get_mut(&receiver) {
+                backlog.probe_at = Some(now + PROBE_AFTER);
+            }
         }
-        for key in outcome.iter().flatten() {
-            self.full.entry((waybill.to_type.clone(), key.clone())).or_insert(Some(now + PROBE_AFTER));
+        for (key, allowance) in outcome.iter().flatten() {
+            let backlog = self.backlogs.entry((waybill.to_type.clone(), key.clone())).or_insert_with(|| {
+                let waiting = self.lanes.iter().filter(|(lane, _)| lane.2 == waybill.to_type).flat_map(|(_, it)| it);
+                let held = waiting.filter(|(_, it)| it.to == *key).map(|(_, it)| it.bytes() as u64).sum();
+                Backlog { allowance: 0, held, probe_at: Some(now + PROBE_AFTER) }
+            });
+            backlog.allowance = *allowance;
         }
         let mut confirmed = Vec::new();
         for (lane, count) in waybill.lanes {
@@ -152,6 +174,7 @@ impl Courier {
                 continue;
             }
             self.failing.remove(&lane);
+            waiting.range(..count).for_each(|(_, message)| release(&mut self.backlogs, &lane, message));
             confirmed.extend(waiting.drain(..count).next_back().map(|(last, _)| (lane.clone(), last)));
             if waiting.is_empty() {
                 self.lanes.remove(&lane);
@@ -160,5 +183,21 @@ impl Courier {
             }
         }
         confirmed
+    }
+}
+
+fn backlog_of<'a>(
+    backlogs: &'a mut BTreeMap<Receiver, Backlog>,
+    lane: &Lane,
+    message: &StoredMessage,
+) -> Option<&'a mut Backlog> {
+    // Usually there is none, and the lookup would allocate for each message.
+    if backlogs.is_empty() { None } else { backlogs.get_mut(&(lane.2.clone(), message.to.clone())) }
+}
+
+/// Takes note that a message leaves its lane.
+fn release(backlogs: &mut BTreeMap<Receiver, Backlog>, lane: &Lane, message: &StoredMessage) {
+    if let Some(backlog) = backlog_of(backlogs, lane, message) {
+        backlog.held -= message.bytes() as u64;
     }
 }

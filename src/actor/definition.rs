@@ -166,7 +166,7 @@ impl<A: Actor> ActorContext<A> {
     ///   three times. Further messages wait at their senders.
     /// - A key with more than 1/64 of `stored_bytes` does not count for that quarter, and may take as much of the budget
     ///   as is still free: at most half. From 3/8 on, or earlier beside other data, the handlers of calls and timers
-    ///   fail if they send to this key.
+    ///   fail if they send to this key. What their node still holds for the key counts, too.
     pub fn send<B: Actor>(&mut self, key: &str, message: B::Message) {
         let body = timer_message::encode(B::ENCODING, STORED_MESSAGE, &message);
         // Equal messages can have different bytes: in a hash map, or with a fresh nonce.

@@ -1,7 +1,7 @@
 //! Takes stored messages to the owners of their receivers, through this node's component for the receiving type.
 
 use super::component::Submit;
-use super::courier::{FullKeys, Run};
+use super::courier::{Allowances, Run};
 use super::definition::{Actor, FullName, padded, trimmed};
 use super::inbox::Parcel;
 use super::placement::shard_of;
@@ -36,7 +36,11 @@ impl<A: Actor> Actors<A> {
 }
 
 /// Ends when the receivers have stored all messages.
-fn deliver<B: Actor>(node: NodeHandle, from_type: &'static str, runs: Vec<Run>) -> Boxed<Result<FullKeys, CallError>> {
+fn deliver<B: Actor>(
+    node: NodeHandle,
+    from_type: &'static str,
+    runs: Vec<Run>,
+) -> Boxed<Result<Allowances, CallError>> {
     Box::pin(async move {
         let count = Read::new(Consistency::Stale, |it: &Registry<B>| it.placement().places().len());
         let shards = node.call_async(count, ATTEMPT).await?;
@@ -47,7 +51,7 @@ fn deliver<B: Actor>(node: NodeHandle, from_type: &'static str, runs: Vec<Run>) 
         };
         let calls = Vec::from_iter(parcels.iter().map(submit));
         let answers = all(calls).await?;
-        Ok(answers.iter().flat_map(|answer| records::<String>(answer.get(1..).unwrap_or_default())).collect())
+        Ok(answers.iter().flat_map(|answer| records::<(String, u64)>(answer.get(1..).unwrap_or_default())).collect())
     })
 }
 

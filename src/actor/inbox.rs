@@ -65,10 +65,11 @@ impl Inbox {
         })
     }
 
-    /// Returns the [full](Shares::is_full) keys of a parcel.
-    pub(super) fn full_keys(&self, shard: u16, parcel: &Parcel, stored_bytes: u64) -> BTreeSet<String> {
+    /// Returns the [allowance](Shares::allowance) of each key of a parcel that has a backlog.
+    pub(super) fn allowances(&self, shard: u16, parcel: &Parcel, stored_bytes: u64) -> BTreeMap<String, u64> {
         let keys = parcel.messages.iter().map(|(.., message)| &message.to);
-        keys.filter(|key| self.shares.is_full(shard, key, stored_bytes)).cloned().collect()
+        let allowances = keys.filter_map(|key| Some((key, self.shares.allowance(shard, key, stored_bytes)?)));
+        allowances.map(|(key, bytes)| (key.clone(), bytes)).collect()
     }
 
     /// Returns the numbers of waiting and of parked messages.

@@ -7,7 +7,7 @@
 //! wait.
 
 use super::clock::Clock;
-use super::courier::{FullKeys, Waybill};
+use super::courier::{Allowances, Waybill};
 use super::definition::Actor;
 use super::halt::{Halt, Turns, Underway};
 use super::holds::ScopedKey;
@@ -583,7 +583,7 @@ impl<A: Actor> Owner<A> {
     }
 
     /// Takes the outcome of a delivery of stored messages.
-    pub(super) fn delivered(&mut self, waybill: Waybill, outcome: &Result<FullKeys, CallError>, now: Time) {
+    pub(super) fn delivered(&mut self, waybill: Waybill, outcome: &Result<Allowances, CallError>, now: Time) {
         self.post.delivered(waybill, outcome, now).into_iter().for_each(|change| self.storage.stage(change, now));
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A message leaves, or reaches a handler, only after its change is stored.
 
-use super::courier::{Courier, FullKeys, Receiver, Run, Waybill};
+use super::courier::{Allowances, Courier, Receiver, Run, Waybill};
 use super::inbox::{Attempt, Inbox, Parcel};
 use super::mail::{Mail, MailChange, Number, Received, StoredMessage};
 use super::parked::ParkedMessage;
@@ -113,7 +113,7 @@ impl Post {
         let run = |(caller, errand, body): (Caller, Errand, Box<[u8]>)| {
             let (shard, epoch) = (caller.1.ticket.shard, caller.1.ticket.epoch);
             let (outcome, mail) = match self.run(shard, epoch, errand, &body, stored_bytes) {
-                Ok((mail, full)) => (Outcome::accepted(!mail.is_empty(), &full), mail),
+                Ok((mail, allowances)) => (Outcome::accepted(!mail.is_empty(), &allowances), mail),
                 Err(why) => (Outcome::Refused(why.into()), Vec::new()),
             };
             Change { mail, ..Change::new((shard, epoch), Arc::default(), Some(caller), outcome) }
@@ -128,11 +128,11 @@ impl Post {
         errand: Errand,
         body: &[u8],
         stored_bytes: u64,
-    ) -> Result<(Vec<MailChange>, FullKeys), &'static str> {
+    ) -> Result<(Vec<MailChange>, Allowances), &'static str> {
         const MALFORMED: &str = "the request cannot be read: run the same release on all nodes";
         if errand != Errand::Accept {
             let id: u128 = records(body).next().ok_or(MALFORMED)?;
-            return Ok((self.inbox.unpark(shard, epoch, id, errand == Errand::Retry), FullKeys::new()));
+            return Ok((self.inbox.unpark(shard, epoch, id, errand == Errand::Retry), Allowances::new()));
         }
         let parcel: Parcel = records(body).next().ok_or(MALFORMED)?;
         // The excess stays with its senders, so that it does not use up the budget that its handlers need.
@@ -143,8 +143,8 @@ impl Post {
         if stored_bytes > self.limits.stored_bytes.saturating_mul(3) {
             return Err("the receivers have used their budget: raise `Actors::stored_bytes`, or drop parked messages");
         }
-        let full: FullKeys = self.inbox.full_keys(shard, &parcel, stored_bytes);
-        Ok((self.inbox.accept(shard, epoch, parcel), full))
+        let allowances: Allowances = self.inbox.allowances(shard, &parcel, stored_bytes);
+        Ok((self.inbox.accept(shard, epoch, parcel), allowances))
     }
 
     fn take_errands(&mut self, is_wanted: impl Fn(u16) -> bool) -> VecDeque<(Caller, Errand, Box<[u8]>)> {
@@ -192,7 +192,7 @@ impl Post {
     pub(super) fn delivered(
         &mut self,
         waybill: Waybill,
-        outcome: &Result<FullKeys, CallError>,
+        outcome: &Result<Allowances, CallError>,
         now: Time,
     ) -> Vec<Change> {
         let confirm = |((shard, epoch, to_type), last)| Change {

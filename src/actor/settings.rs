@@ -1,7 +1,7 @@
 //! The settings of one type of actors.
 
 use super::contained::Contained;
-use super::courier::{FullKeys, Run};
+use super::courier::{Allowances, Run};
 use super::definition::{Actor, NAME_BYTES_MAX};
 use super::message_marks::encode_state;
 use super::store::Store;
@@ -46,7 +46,7 @@ pub(super) struct Receiver {
 }
 
 /// Takes the name of the sending type.
-type Deliver = fn(NodeHandle, &'static str, Vec<Run>) -> Boxed<Result<FullKeys, CallError>>;
+type Deliver = fn(NodeHandle, &'static str, Vec<Run>) -> Boxed<Result<Allowances, CallError>>;
 
 /// Only durable actors need serde, so the functions are chosen where that is known.
 pub(super) struct StateCodec<A> {

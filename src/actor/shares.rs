@@ -2,7 +2,8 @@
 //!
 //! The messages of a sending shard arrive in one order for all keys, so refusing those for one key holds up the others.
 //! A key with a *backlog* therefore does not count for the room that all share. It may take as much of the budget as is
-//! still free. Well before that, it is *full*: its senders learn this, and stop making further messages for it.
+//! still free. Its senders learn its *allowance*: how much more it can take, with a margin. The key is *full* for a sender
+//! that holds so much for it, and that sender stops making further messages for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,10 +69,13 @@ impl Shares {
             }
     }
 
-    /// Returns whether the senders of a key should stop. What they have stored by then usually still finds room.
-    pub(super) fn is_full(&self, shard: u16, key: &str, stored_bytes: u64) -> bool {
+    /// Returns how many more bytes the senders of a key may hold for it, or `None` if the key has no backlog.
+    pub(super) fn allowance(&self, shard: u16, key: &str, stored_bytes: u64) -> Option<u64> {
+        let load: u64 = self.backlog(shard, key)?;
         let free: u64 = (self.budget - self.room()).saturating_sub(stored_bytes);
-        self.sums[0] + self.sums[1] > self.room() / 2 && self.backlog(shard, key).is_some_and(|load| load >= free)
+        let shared: u64 = (self.room() / 2 + 1).saturating_sub(self.sums[0] + self.sums[1]);
+        // Each byte both adds to the load and takes from what is free.
+        Some(free.saturating_sub(load).div_ceil(2).max(shared))
     }
 }
 
@@ -86,12 +90,12 @@ mod tests {
         for key in ["a", "b", "c"] {
             let (before, mut full_at) = (stored, None);
             while shares.has_room(0, key, stored) {
-                full_at = full_at.or(shares.is_full(0, key, stored).then_some(stored - before));
+                full_at = full_at.or((shares.allowance(0, key, stored) == Some(0)).then_some(stored - before));
                 shares.add((0, key.into()), 100);
                 stored += 100;
             }
             sizes.push((full_at, stored - before));
-            assert!(shares.has_room(0, "other", stored) && !shares.is_full(0, "other", stored));
+            assert!(shares.has_room(0, "other", stored) && shares.allowance(0, "other", stored).is_none());
         }
         assert_eq!(sizes, [(Some(2400), 3200), (Some(800), 1600), (Some(200), 800)]);
         (0..17).for_each(|key| shares.add((1, key.to_string().into()), 100));

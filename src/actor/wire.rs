@@ -7,7 +7,7 @@ use super::holds::Hold;
 use nodewright::Bytes;
 use nodewright::id::Incarnation;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Maximum size of an encoded message or answer.
 pub(super) const BODY_BYTES_MAX: usize = 1 << 20;
@@ -110,11 +110,11 @@ impl Outcome {
         Outcome::Done(Bytes::from_static(if is_found { &[1] } else { &[0] }))
     }
 
-    /// As [`Outcome::found`], followed by a record for each [full](super::shares) key. Version 0.3 ignores these.
-    pub(super) fn accepted(is_found: bool, full: &BTreeSet<String>) -> Self {
+    /// As [`Outcome::found`], followed by a record for each key with an [allowance](super::shares). Version 0.3 ignores these.
+    pub(super) fn accepted(is_found: bool, allowances: &BTreeMap<String, u64>) -> Self {
         let mut answer = vec![u8::from(is_found)];
-        for key in full {
-            postcard::serialize_with_flavor(key, &mut answer).expect("records hold only plain values");
+        for allowance in allowances {
+            postcard::serialize_with_flavor(&allowance, &mut answer).expect("records hold only plain values");
         }
         Outcome::Done(answer.into())
     }

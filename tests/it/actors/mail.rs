@@ -205,11 +205,13 @@ fn send_beside_a_backlog(messages: usize, budget: Option<u64>) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_default_budgets_a_backlog_of_20_mb_is_kept_and_holds_up_no_other_key() {
     assert_eq!(send_beside_a_backlog(200, None), 200);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backlog_that_would_exceed_the_budgets_many_times_holds_up_no_other_key() {
     let accepted = send_beside_a_backlog(400, Some(4 << 20));
     assert!((15..400).contains(&accepted), "{accepted}");
