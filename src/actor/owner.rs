@@ -15,7 +15,7 @@ use super::ledger::Handover;
 use super::letter::{Letter, Source};
 use super::mail::MailChange;
 use super::placement::{HostId, Placement};
-use super::post::{FullReceivers, Post};
+use super::post::Post;
 use super::settings::Limits;
 use super::shard::{Conditions, Load, Next, Shard, Uncalled};
 use super::storage::{Change, Storage};
@@ -97,7 +97,6 @@ pub(super) struct Owner<A: Actor> {
     failed: u64,
     /// The requests that have found no room.
     refused: u64,
-    full_receivers: Option<FullReceivers>,
     changes: Vec<Change>,
     storage: Storage,
     post: Post,
@@ -139,7 +138,6 @@ impl<A: Actor> Owner<A> {
             handled,
             failed,
             refused: 0,
-            full_receivers: None,
             changes,
             storage,
             responses,
@@ -158,7 +156,7 @@ impl<A: Actor> Owner<A> {
 
     /// Returns the number of actors to which calls and timers may send no stored messages.
     pub(super) fn full_receivers(&self) -> usize {
-        self.full_receivers.as_ref().map_or(0, |full| full.len())
+        self.post.full_receivers().map_or(0, |full| full.len())
     }
 
     /// Returns the number of requests that have found no room.
@@ -425,7 +423,7 @@ impl<A: Actor> Owner<A> {
             };
             match self.with(shard, |it, changes| it.next(key.clone(), conditions, clock, now, changes)) {
                 Some(Next::Run(mut turn)) => {
-                    turn.avoid(self.full_receivers.clone());
+                    turn.avoid(self.post.full_receivers());
                     turns.push_back(turn);
                 }
                 Some(Next::Load) => self.unloaded.push((shard, epoch, key)),
@@ -608,7 +606,6 @@ impl<A: Actor> Owner<A> {
         (self.uses_database, self.has_states) = (uses_database, has_states);
         let keyed_bytes = || self.shards.iter().flatten().map(|shard| shard.memory().keyed_bytes()).sum();
         self.stored_bytes = if self.limits.is_durable { ledger_bytes } else { keyed_bytes() };
-        self.full_receivers = self.post.full_receivers();
         if now.since(self.rested_at) >= (self.limits.rest_after() / 4).min(Duration::from_secs(30)) {
             self.rested_at = now;
             let before = (now - self.limits.rest_after()).min(self.storage.stored_until());

@@ -72,8 +72,10 @@ impl Shares {
     /// Returns how many more bytes the senders of a key may hold for it, or `None` if the key has no backlog.
     pub(super) fn allowance(&self, shard: u16, key: &str, stored_bytes: u64) -> Option<u64> {
         let load: u64 = self.backlog(shard, key)?;
-        let free: u64 = (self.budget - self.room()).saturating_sub(stored_bytes);
-        let shared: u64 = (self.room() / 2 + 1).saturating_sub(self.sums[0] + self.sums[1]);
+        let waiting: u64 = self.sums[0] + self.sums[1];
+        // The used budget is read only once in a tick, so it can lack a whole burst.
+        let free: u64 = (self.budget - self.room()).saturating_sub(stored_bytes.max(waiting));
+        let shared: u64 = (self.room() / 2 + 1).saturating_sub(waiting);
         // Each byte both adds to the load and takes from what is free.
         Some(free.saturating_sub(load).div_ceil(2).max(shared))
     }
