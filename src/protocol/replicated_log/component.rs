@@ -375,7 +375,7 @@ impl ReplicatedLog {
             return self.make(loaded, cx);
         };
         witness.raise_doubt(doubt, cx);
-        let probation = Probation::new(loaded, self.config.copy_wait, witness, cx);
+        let probation = Probation::new(loaded, &self.config, witness, cx);
         self.rivals.hold_copy(probation.members(), cx);
         self.phase = Phase::Proving(Box::new(probation));
         Ok(())
@@ -491,14 +491,14 @@ impl ReplicatedLog {
                     self.raises().for_each(|raise| raise.answered(replica, answer));
                 }
             }
-            (LogMessage::Standing(group, mut theirs), Phase::Running(replica)) => {
-                let (witness, testimony) = (self.peers.witness_mut(), theirs.read_body(body));
+            (LogMessage::Standing(group, theirs), Phase::Running(replica)) => {
+                let witness = self.peers.witness_mut();
                 if replica.group() == Some(group) {
-                    witness.hear(from.node, testimony, replica.view_of(from.node), cx);
+                    witness.hear(from.node, body, replica.view_of(from.node), cx);
                 }
-                if let Some(own) = replica.standing(group, &theirs).filter(|_| theirs.is_copy) {
+                if let Some(own) = replica.standing(group).filter(|_| theirs.is_copy) {
                     let own = Standing { moves: [(own.replica, witness.epoch())].into(), ..own };
-                    let body = own.body(&witness.testimony_for(from.node, theirs.replica, None));
+                    let body = witness.testimony_for(from.node, theirs.replica, None);
                     cx.send_with(
                         To::Incarnation(from),
                         Lane::Control,

@@ -2,7 +2,7 @@
 //!
 //! | the voters that are no copies | the copy |
 //! |---|---|
-//! | are a majority, and lack an entry that it has committed | has served apart from them, and stops with its data |
+//! | are a majority, but its own list of voters has a majority without them | may have served apart, and waits for the operator |
 //! | are a majority, and each that answers confirms it | goes on with its own log, once no majority can lack the newest one |
 //! | are a majority otherwise | is replaced like a [damaged](super::repair) replica, unless its node was removed |
 //! | are fewer, and all voters have answered | goes on if it has the newest log, or if it is among the newest copies that complete a majority |
@@ -25,7 +25,7 @@ pub(super) enum Verdict {
     GoOn,
     Replace,
     Removed,
-    Diverged,
+    KeepData,
 }
 
 /// What the [witnesses](super::witness) and the first answers have shown about a copy.
@@ -33,8 +33,10 @@ pub(super) enum Verdict {
 pub(super) struct Evidence {
     /// The replicas that hold a mark of the copy which fits.
     pub(super) confirming: BTreeSet<u64>,
-    /// A node that has seen a later state of the copy, and is missing from its list of members.
-    pub(super) later_member: Option<NodeId>,
+    /// Whether the copy lists too few members: see [`Doubt::Outgrown`](super::witness_file::Doubt::Outgrown).
+    pub(super) is_outgrown: bool,
+    /// Whether the operator has said that the copy was only just restored, so that it has not served since.
+    pub(super) is_restored: bool,
     /// The newest end of a log when the copy first asked. It includes all that the original has acknowledged.
     pub(super) needed: (u64, u64),
 }
@@ -81,17 +83,19 @@ impl Standing {
 
 /// Judges the copy `own` on the node `me` by the standings of the replicas that are connected.
 pub(super) fn judge(me: NodeId, own: &Standing, others: &[&Standing], evidence: &Evidence) -> Verdict {
-    let Evidence { confirming, later_member, needed } = evidence;
+    let Evidence { confirming, is_outgrown, is_restored, needed } = evidence;
     let all = || others.iter().copied().chain([own]);
     let answer = |replica: &u64| -> Option<&Standing> { all().find(|it| it.replica == *replica) };
     // An older log may list too few voters. So may a longer one, if it has grown apart from the later members.
-    let is_current = |it: &Standing| later_member.is_none_or(|later| it.members.values().any(|node| *node == later));
-    let newest: &Standing = all().max_by_key(|it| (is_current(it), it.end, it.commit)).unwrap_or(own);
+    let is_current = |it: &&Standing| !is_outgrown || !it.is_copy;
+    let Some(newest) = all().filter(is_current).max_by_key(|it| (it.end, it.commit)) else { return Verdict::Wait };
     let voters: Vec<&Standing> = newest.voters.iter().filter_map(answer).collect();
     if newest.is_majority(voters.iter().filter(|it| !it.is_copy).count()) {
-        // The newest log of a majority has all committed entries.
-        if voters.iter().filter(|it| !it.is_copy).max_by_key(|it| it.end).is_some_and(|it| it.lacks_committed) {
-            return Verdict::Diverged;
+        let runs_soundly =
+            |node: &NodeId| others.iter().any(|it| !it.is_copy && it.members.get(&it.replica) == Some(node));
+        let apart = own.voters.iter().filter(|voter| !own.members.get(voter).is_some_and(runs_soundly)).count();
+        if *is_outgrown && !is_restored && own.is_majority(apart) {
+            return Verdict::KeepData;
         }
         let peers = || voters.iter().filter(|it| it.replica != own.replica);
         let is_member: bool = newest.members.contains_key(&own.replica) && !newest.leaving.contains(&own.replica);
@@ -111,7 +115,7 @@ pub(super) fn judge(me: NodeId, own: &Standing, others: &[&Standing], evidence: 
     let precedes = |it: &Standing| -> bool { may_fill(it) && (it.end, it.replica) > (own.end, own.replica) };
     let before: usize = voters.iter().filter(|it| !it.is_copy || precedes(it)).count();
     let is_needed: bool = newest.voters.contains(&own.replica) && may_fill(own) && !newest.is_majority(before);
-    if is_complete && (own.end == newest.end || is_needed) { Verdict::GoOn } else { Verdict::Wait }
+    if is_complete && !is_outgrown && (own.end == newest.end || is_needed) { Verdict::GoOn } else { Verdict::Wait }
 }
 
 #[cfg(test)]
@@ -162,18 +166,25 @@ mod tests {
         let verdict = |end_of_third: u64, without_mark: u64| {
             let others = [&second, &voter(3, false, end_of_third, 3)];
             let confirming = [2, 3].into_iter().filter(|replica| *replica != without_mark).collect();
-            judge(NodeId(1), &own, &others, &Evidence { confirming, later_member: None, needed: second.end })
+            judge(NodeId(1), &own, &others, &Evidence { confirming, needed: second.end, ..Evidence::default() })
         };
         assert_eq!([verdict(9, 0), verdict(8, 0)], [Verdict::Confirmed, Verdict::Wait]);
         assert_eq!(verdict(9, 3), Verdict::Replace);
     }
 
     #[test]
-    fn a_copy_that_has_served_apart_from_the_later_members_keeps_its_data() {
-        let evidence = Evidence { later_member: Some(NodeId(2)), ..Evidence::default() };
-        let later = [2, 3].map(|replica| Standing { lacks_committed: true, ..voter(replica, false, 7, 3) });
-        let verdict = |others: &[&Standing]| judge(NodeId(1), &voter(1, true, 9, 1), others, &evidence);
-        assert_eq!([verdict(&[&later[0]]), verdict(&later.each_ref())], [Verdict::Wait, Verdict::Diverged]);
+    fn a_copy_that_may_have_served_apart_from_the_later_members_keeps_its_data() {
+        let later = [2, 3].map(|replica| voter(replica, false, 7, 3));
+        let verdict = |own_voters: u64, answers: usize, is_restored: bool| {
+            let evidence = Evidence { is_outgrown: true, is_restored, ..Evidence::default() };
+            judge(NodeId(1), &voter(1, true, 9, own_voters), &later.each_ref()[..answers], &evidence)
+        };
+        assert_eq!(
+            [0, 1, 2].map(|answers| verdict(1, answers, false)),
+            [Verdict::Wait, Verdict::Wait, Verdict::KeepData]
+        );
+        assert_eq!(verdict(1, 2, true), Verdict::Replace);
+        assert_eq!(verdict(2, 2, false), Verdict::Replace, "it has had no majority without the second voter");
     }
 
     #[test]

@@ -49,12 +49,6 @@ fn position(engine: &Engine, state: &ReplicatedState) -> Position {
     }
 }
 
-/// Tells all peers that this replica has no leader, because it is about to stop. Otherwise they would yield to it.
-pub(super) fn resign(engine: &Engine, state: &ReplicatedState, peers: &Group, cx: &mut Context<'_, impl Host>) {
-    let last = Position { has_leader: false, ..position(engine, state) };
-    peers.replicas().for_each(|replica| peers.tell_position(replica, last, state, cx));
-}
-
 impl Histories {
     /// Sends this replica's position to these replicas now, as at a first contact.
     pub(super) fn greet(

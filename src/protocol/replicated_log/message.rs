@@ -90,26 +90,6 @@ pub(super) struct Standing {
     pub(super) leaving: BTreeSet<u64>,
     /// The [epoch](super::lineage::Lineage::begin_epoch) of each replica, as far as the sender tells it.
     pub(super) moves: BTreeMap<u64, u64>,
-    /// Its entry at `commit`. This field and the next travel in the body, which version 0.3.0 ignores.
-    #[serde(skip)]
-    pub(super) committed: Fingerprint,
-    /// In an answer: whether the sender's log lacks the last committed entry of the copy.
-    #[serde(skip)]
-    pub(super) lacks_committed: bool,
-}
-
-impl Standing {
-    /// Returns the body of this standing's message, which ends with the `testimony` of a [witness](super::witness).
-    pub(super) fn body(&self, testimony: &[u8]) -> Vec<u8> {
-        [&postcard::to_vec(&(self.committed, self.lacks_committed)).unwrap_or_default(), testimony].concat()
-    }
-
-    /// Completes a received standing from the body of its message. Returns the testimony.
-    pub(super) fn read_body<'a>(&mut self, body: &'a [u8]) -> &'a [u8] {
-        let testimony;
-        ((self.committed, self.lacks_committed), testimony) = postcard::take_from_bytes(body).unwrap_or_default();
-        testimony
-    }
 }
 
 /// The end of a replica's history. See [`super::histories`].

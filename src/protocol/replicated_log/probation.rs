@@ -3,14 +3,13 @@
 //!
 //! The [`Verdict`] can change until a replacement is committed, because other directories can move meanwhile.
 
-use super::MOVE_ASIDE;
+use super::config::Config;
 use super::copy_verdict::{Evidence, Verdict, judge};
 use super::group::Group;
 use super::load_directory::LoadedDirectory;
 use super::message::{LogMessage, Message, Standing};
 use super::repair::Repair;
 use super::signal::{Halt, Host};
-use super::wire::Fingerprint;
 use super::witness::{OwnView, Witness};
 use super::witness_file::Doubt;
 use crate::component::{Context, DiskDone, Lane, To};
@@ -18,6 +17,7 @@ use crate::id::NodeId;
 use crate::time::Time;
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A cluster that has moved as a whole needs a few seconds, which is no news.
@@ -37,8 +37,9 @@ pub(super) struct Probation {
     needed: (u64, u64),
     repair: Repair,
     began: Time,
-    /// See [`Config::copy_wait`](super::Config::copy_wait).
+    /// See [`Config::copy_wait`].
     wait: Duration,
+    is_restored: bool,
     is_reported: bool,
 }
 
@@ -49,17 +50,13 @@ fn standing(loaded: &LoadedDirectory, epoch: u64) -> Option<(u64, Standing)> {
     let end: (u64, u64) = log.entries.last().map_or((meta.term, meta.index), |entry| (entry.term, entry.index));
     let standing = Standing::new(loaded.replica?, state, &log.entries, end, log.hard.commit.max(meta.index));
     let moves = [(standing.replica, epoch)].into();
-    let committed = match log.entries.iter().find(|entry| entry.index == standing.commit) {
-        Some(entry) => Fingerprint { term: Some(entry.term), checksum: Some(crc32c::crc32c(&entry.payload)) },
-        None => Fingerprint { term: Some(meta.term), checksum: None },
-    };
-    Some((state.founders.group(), Standing { is_copy: true, moves, committed, ..standing }))
+    Some((state.founders.group(), Standing { is_copy: true, moves, ..standing }))
 }
 
 impl Probation {
     pub(super) fn new(
         loaded: Box<LoadedDirectory>,
-        wait: Duration,
+        config: &Config,
         witness: &Witness,
         cx: &mut Context<'_, impl Host>,
     ) -> Self {
@@ -71,7 +68,8 @@ impl Probation {
             needed: (0, 0),
             repair,
             began: cx.now(),
-            wait,
+            wait: config.copy_wait,
+            is_restored: config.is_restored.load(Ordering::Relaxed),
             is_reported: false,
         }
     }
@@ -95,7 +93,7 @@ impl Probation {
         for peer in cx.members().possible_voters() {
             let listed = own.members.iter().find(|(_, node)| **node == peer.node).map(|(replica, _)| *replica);
             let replica = self.answers.get(&peer.node).map(|answer| answer.replica).or(listed);
-            let body = own.body(&witness.testimony_for(peer.node, replica.unwrap_or(0), None));
+            let body = witness.testimony_for(peer.node, replica.unwrap_or(0), None);
             let standing = Message(LogMessage::Standing(*group, own.clone()));
             cx.send_with(To::Incarnation(peer), Lane::Control, &standing, &body);
         }
@@ -110,11 +108,9 @@ impl Probation {
         cx: &mut Context<'_, impl Host>,
     ) {
         match (message, &self.own) {
-            (LogMessage::Standing(of, mut theirs), Some((group, own)))
-                if of == *group && theirs.replica != own.replica =>
-            {
-                let knows_peer = own.members.values().any(|node| *node == from);
-                witness.hear(from, theirs.read_body(body), OwnView { applied: None, knows_peer }, cx);
+            (LogMessage::Standing(of, theirs), Some((group, own))) if of == *group && theirs.replica != own.replica => {
+                let is_stranger = own.members.values().all(|node| *node != from);
+                witness.hear(from, body, OwnView { applied: None, is_stranger }, cx);
                 let end = theirs.end;
                 if self.answers.insert(from, theirs).is_none() {
                     self.needed = self.needed.max(end);
@@ -150,7 +146,8 @@ impl Probation {
         let confirming = self.answers.iter().filter(|(node, _)| is_only_copied && witness.is_confirmed_by(**node));
         let evidence = Evidence {
             confirming: confirming.map(|(_, answer)| answer.replica).collect(),
-            later_member: witness.objectors().find(|node| own.members.values().all(|member| member != node)),
+            is_outgrown: witness.doubt() == Some(Doubt::Outgrown),
+            is_restored: self.is_restored,
             needed: self.needed,
         };
         // A single store that has gone back may have grown since. If not, it must not give out its revisions again.
@@ -166,7 +163,7 @@ impl Probation {
     /// Returns the directory, once its replica may go on.
     ///
     /// # Errors
-    /// Its node was removed from the group, or it holds writes that the others lack.
+    /// Its node was removed from the group.
     pub(super) fn release(
         &mut self,
         witness: &mut Witness,
@@ -175,14 +172,8 @@ impl Probation {
         let verdict = self.verdict(witness, cx);
         match verdict {
             _ if self.repair.uses_disk() => return Ok(None),
-            Verdict::Wait | Verdict::Replace => return Ok(None),
+            Verdict::Wait | Verdict::Replace | Verdict::KeepData => return Ok(None),
             Verdict::Removed => return Err(Halt::removed()),
-            Verdict::Diverged => {
-                return Err(Halt::Disabled(format!(
-                    "its directory was put back, and has served apart from the other nodes. It may hold writes that \
-                     they lack. {MOVE_ASIDE}"
-                )));
-            }
             Verdict::Confirmed | Verdict::GoOn => {}
         }
         // Otherwise the last copy of a moved cluster would meet a majority, and be replaced without need.
@@ -208,9 +199,15 @@ impl Probation {
             Doubt::Copied => "its directory may be a copy, because its files were created anew since the last start",
             Doubt::Restored => "its directory was restored, says the option --restored, which is meant for one start",
             Doubt::RolledBack => "its directory has gone back to an older state: a peer has seen a later one",
+            Doubt::Outgrown => "its directory has gone back to a time before the cluster grew",
         };
         let next_step = match &self.own {
             None => return Some(format!("{cause}. It holds no data: start the other voters, or move it aside")),
+            Some(_) if witness.doubt() == Some(Doubt::Outgrown) => {
+                "start all other voters. If the wait goes on, the directory may also hold writes that the others lack. \
+                 Save these with `nodewright cluster backup --dir`, and then start the node once with --restored: it \
+                 takes the others' data"
+            }
             Some((_, own)) if own.members.len() == 1 && self.answers.is_empty() => {
                 "if other nodes have joined this one since, start them. If it has always run alone, stop it, run \
                  `nodewright cluster recover`, and start it without --restored"

@@ -18,7 +18,7 @@ use super::extent::Extent;
 use super::first_writes::FirstWrites;
 use super::folder_marks::{FolderMarks, write_format};
 use super::group::{Entrance, Group, name};
-use super::histories::{Histories, resign};
+use super::histories::Histories;
 use super::identity::{IDENTITY, write_identity};
 use super::last_change::LastChange;
 use super::leader_clock::LeaderClock;
@@ -359,7 +359,7 @@ impl Replica {
 
     pub(super) fn view_of(&self, peer: NodeId) -> OwnView {
         let state = self.state();
-        OwnView { applied: state.map(|it| it.applied), knows_peer: state.is_some_and(|it| it.has_node(peer)) }
+        OwnView { applied: state.map(|it| it.applied), is_stranger: state.is_some_and(|it| !it.has_node(peer)) }
     }
 
     fn keep_mark(&self, replica: u64, mark: Option<Mark>, peers: &mut Group, cx: &mut Context<'_, impl Host>) {
@@ -1005,17 +1005,6 @@ impl Replica {
         {
             return Err(Halt::Disabled(why));
         }
-        // A directory from before the cluster grew counts too few voters, so both sides can have a majority.
-        if let Some(engine) = self.engine.as_ref().filter(|_| peers.witness().doubt().is_none())
-            && let Some(later) = peers.witness().objectors().find(|node| !state.has_node(*node))
-        {
-            resign(engine, state, peers, cx);
-            return Err(Halt::Disabled(format!(
-                "its directory has gone back to a time before {} joined. It may hold writes \
-                 that the others lack. {MOVE_ASIDE}",
-                name(later, cx)
-            )));
-        }
         let voters = &state.conf.voters;
         let Some(index) = self.histories.diverged(voters).or_else(|| self.hashes.diverged(self.id, voters)) else {
             return Ok(());
@@ -1048,16 +1037,14 @@ impl Replica {
         Some(ClusterClaim { is_unused, has_written: self.writes.1, ..claim })
     }
 
-    /// Returns what this replica tells a `copy` in `group`; `None` while it has committed entries to apply.
-    pub(super) fn standing(&self, group: u64, copy: &Standing) -> Option<Standing> {
+    /// Returns what this replica tells a copy in `group`; `None` while it has committed entries to apply.
+    pub(super) fn standing(&self, group: u64) -> Option<Standing> {
         let (engine, state) = self.engine.as_ref().zip(self.state())?;
         let (end, commit) = ((engine.term_at(engine.last())?, engine.last()), engine.commit());
         // A replay would make this answer costly, and the copy asks again.
         let rest = engine.store().after(state.applied).filter(|_| state.applied >= commit)?;
         let entries: Vec<WireEntry> = rest.map(WireEntry::of).collect();
-        let lacks_committed = copy.commit > engine.last() || engine.fingerprint(copy.commit).differs(copy.committed);
-        let standing = || Standing { lacks_committed, ..Standing::new(self.id, state, &entries, end, commit) };
-        (self.group() == Some(group)).then(standing)
+        (self.group() == Some(group)).then(|| Standing::new(self.id, state, &entries, end, commit))
     }
 
     pub(super) fn lacks_room(&self) -> bool {

@@ -55,7 +55,7 @@ impl WireEntry {
 }
 
 /// What a replica still knows about one entry.
-#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq)]
 pub(super) struct Fingerprint {
     pub(super) term: Option<u64>,
     pub(super) checksum: Option<u32>,

@@ -9,14 +9,14 @@
 //! 3. After a start, the replica takes no part in Raft until all voters have answered, or for 3 s.
 //! 4. If a mark does not fit, the replica stores that [`Doubt`], and restarts into [probation](super::probation).
 //!
-//! The replica also reads its own file every few seconds. If that names another run, the directory was exchanged while the
-//! node ran, and the node restarts to check it.
+//! The replica also reads its own file every few seconds. If that is a copy or names another run, the directory was
+//! exchanged while the node ran, and the node restarts to check it.
 //!
 //! A peer also says if it knows a later replica on the same node. That proves a rollback as well.
 //!
 //! A replica that has had a leader since its start only warns, so that a cloned cluster cannot stop the real one.
 //! [`super::histories`] then finds any difference between them, and the side without a majority stops. But if the witness
-//! is no member in the replica's state, that state counts too few voters, and the replica stops at once.
+//! is no member in the replica's state, that state counts too few voters, and the replica enters probation at once.
 
 use super::config::Config;
 use super::lineage::Mark;
@@ -55,8 +55,8 @@ struct Testimony {
 pub(super) struct OwnView {
     /// `None` while the replica has no state.
     pub(super) applied: Option<u64>,
-    /// Whether the peer's node is a member. An accepted loss was judged only with the members.
-    pub(super) knows_peer: bool,
+    /// Whether the state lacks the peer's node. An accepted loss was judged only with the members that it lists.
+    pub(super) is_stranger: bool,
 }
 
 /// What a peer knows about this directory.
@@ -235,15 +235,16 @@ impl Witness {
         let answer = match seen.filter(|(replica, _)| *replica == self.record.replica && !is_ignored) {
             _ if view.applied.is_some() && replaced_at > view.applied && !is_ignored => Answer::Misfits,
             None => Answer::NoMark,
-            Some((_, mark)) if lineage.holds(mark) || view.knows_peer && lineage.fits(mark) => Answer::Fits,
+            Some((_, mark)) if lineage.holds(mark) || !view.is_stranger && lineage.fits(mark) => Answer::Fits,
             Some((_, mark)) => {
                 self.highest_epoch = self.highest_epoch.max(mark.epoch());
                 Answer::Misfits
             }
         };
         self.has_news |= self.answers.insert(node, answer).is_none();
-        if answer == Answer::Misfits && !self.has_had_leader && self.doubt() != Some(Doubt::RolledBack) {
-            self.raise_doubt(Doubt::RolledBack, cx);
+        let doubt = if view.is_stranger { Doubt::Outgrown } else { Doubt::RolledBack };
+        if answer == Answer::Misfits && (view.is_stranger || !self.has_had_leader) && self.doubt() < Some(doubt) {
+            self.raise_doubt(doubt, cx);
         }
         own
     }
@@ -332,7 +333,8 @@ impl Witness {
         if self.reading.take_if(|reading| *reading == token).is_none() {
             self.written(token, result, cx);
         } else if let Ok(DiskDone::Read(bytes)) = result
-            && Record::read(&bytes, None).is_some_and(|found| found.lineage.run() != self.record.lineage.run())
+            && let Some(found) = Record::read(&bytes, self.facts.as_ref().and_then(|facts| facts.created(WITNESS)))
+            && (found.doubt == Some(Doubt::Copied) || found.lineage.run() != self.record.lineage.run())
         {
             let why = "the files of its log were replaced or overwritten while it ran, so it reads them again: stop a \
                        node before you change its directory";

@@ -38,6 +38,8 @@ pub(super) enum Doubt {
     Restored,
     /// A peer has seen a later state of it.
     RolledBack,
+    /// That peer has joined since, so the directory lists too few members.
+    Outgrown,
 }
 
 /// The content of the file.

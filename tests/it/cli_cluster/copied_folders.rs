@@ -1,6 +1,7 @@
 //! Copies of members' folders: older ones, moved ones, disk snapshots, and originals that return.
 
 use super::*;
+use std::os::unix::fs::MetadataExt;
 
 impl Nodes {
     fn shell(&self, line: &str) {
@@ -119,6 +120,19 @@ fn a_running_node_notices_that_its_folder_was_exchanged() {
     nodes.shell("mv n2 away && mv older n2");
     crate::wait::eventually("the copy is replaced", || nodes.was_replaced(2));
     nodes.has_collection(2, "acknowledged");
+}
+
+#[test]
+fn a_single_store_notices_that_its_folder_was_exchanged_for_a_fresh_copy() {
+    let nodes = Nodes::new("docs");
+    let _alone = nodes.start(3, "");
+    nodes.create(3, "kept");
+    nodes.shell("cp -a n3 copy && mv n3 away && mv copy n3");
+    // Each start creates this file anew.
+    let inode = || std::fs::metadata(nodes.site.0.path("n3/replicated_log/WITNESS")).map(|file| file.ino()).ok();
+    let copied = inode();
+    crate::wait::eventually("the node restarts", || inode() != copied);
+    nodes.has_collection(3, "kept");
 }
 
 #[test]

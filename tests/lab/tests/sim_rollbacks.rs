@@ -119,6 +119,11 @@ fn snapshots_from_before_the_growth_stop_when_they_meet_a_later_member() {
         }
         assert!(founders.iter().all(|node| status(&mut world, *node).unusable.is_some()), "{is_restored}");
         assert!(serves(&mut world, later[0]));
+
+        // They remember that, also without the later members.
+        world.all().for_each(|node| world.crash(node));
+        founders.iter().for_each(|node| world.restart(*node, true));
+        assert!(!serves(&mut world, founders[0]));
     }
 }
 
@@ -143,7 +148,7 @@ fn a_snapshot_that_has_served_alone_keeps_its_writes_after_a_restart() {
         world.restart(nodes[0], true);
         world.run_for(PATIENCE);
         let why = status(&mut world, nodes[0]).unusable;
-        assert!(why.as_ref().is_some_and(|why| why.contains("has served apart")), "{elections}: {why:?}");
+        assert!(why.as_ref().is_some_and(|why| why.contains("may also hold writes")), "{elections}: {why:?}");
         assert!(serves(&mut world, later[0]));
     }
 }
