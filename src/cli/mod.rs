@@ -335,7 +335,7 @@ impl From<crate::sharing::SharingError> for CliError {
     fn from(error: crate::sharing::SharingError) -> Self {
         use crate::sharing::SharingError::*;
         let status = match error {
-            Refused(_) | BadPicture(_) | Local(_) => 1,
+            Refused(_) | Overtaken(_) | BadPicture(_) | Local(_) => 1,
             Invalid(_) => 2,
             Unknown => 3,
             Unreachable | NotArrived => 4,

@@ -91,6 +91,9 @@ pub enum SharingError {
     /// directory applies the command once. If a view was counted, the next look displays that view.
     #[error("the cluster has not answered in time (outcome unknown): look at the lists when the cluster is back")]
     Unknown,
+    /// A later decision of the owner has overtaken a grant or a revocation that was still waiting.
+    #[error("{0} (nothing was changed)")]
+    Overtaken(String),
 }
 
 impl SharingError {

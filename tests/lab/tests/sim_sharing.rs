@@ -252,7 +252,7 @@ fn a_grant_that_has_begun_before_a_refusal_does_not_follow_it() -> Result<(), Sh
             // On its own device, a refusal also counts if it has come before the grant's refresh.
             let start = if device == OWNER { circle.call(OWNER, ReadGrantStart(picture, viewer))? } else { earlier };
             let late = PeerOperation::Grant(picture, viewer, GrantStart { at: earlier.at, ..start }.attach(50.into()));
-            assert!(matches!(circle.call(OWNER, late), Err(SharingError::Invalid(_))), "{device}: {refusal:?}");
+            assert!(matches!(circle.call(OWNER, late), Err(SharingError::Overtaken(_))), "{device}: {refusal:?}");
             assert!(circle.views_left()? <= 2);
         }
     }
@@ -294,7 +294,7 @@ fn the_log_refuses_a_command_that_another_device_has_overtaken_on_its_way() -> R
     let (second, request) = (circle.add_device()?, PeerOperation::Request(picture, 1));
     let (deny, revoke) = (PeerOperation::Deny(picture, viewer), PeerOperation::Revoke(picture, viewer));
     let grant = |views: u32| PeerOperation::Grant(picture, viewer, views.into());
-    let is_overtaken = |outcome: Result<(), SharingError>| matches!(outcome, Err(SharingError::Invalid(_)));
+    let is_overtaken = |outcome: Result<(), SharingError>| matches!(outcome, Err(SharingError::Overtaken(_)));
 
     // In the second round, a new request has replaced the denied one before the grant arrives.
     for others in [&[(second, deny)][..], &[(second, deny), (VIEWER, request)]] {

@@ -97,8 +97,7 @@ impl Pattern {
         };
         let is_deferred = IS_DEFERRED.get();
         if !is_deferred && source.compiled().map_err(QueryError::clone)?.is_large {
-            let why = format!("one with long repetitions of large classes counts as {LARGE_PATTERN_SHARES}");
-            add_shares(count, LARGE_PATTERN_SHARES - 1, &why)?;
+            add_shares(count, LARGE_PATTERN_SHARES - 1)?;
         }
         Ok(Pattern { source, is_deferred, regex: OnceLock::new() })
     }
@@ -197,13 +196,16 @@ fn translate(pattern: &str, options: &str, count: &mut u64) -> Result<(Hir, u64)
 }
 
 fn count_pattern(count: &mut u64, slow_classes: u64) -> Result<(), QueryError> {
-    add_shares(count, 1 + slow_classes, "with the option 'i', each large class of characters counts as a pattern")
+    add_shares(count, 1 + slow_classes)
 }
 
-fn add_shares(count: &mut u64, shares: u64, why: &str) -> Result<(), QueryError> {
+fn add_shares(count: &mut u64, shares: u64) -> Result<(), QueryError> {
     *count += shares;
     if *count > PATTERNS_MAX {
-        return Err(QueryError::Pattern(format!("at most {PATTERNS_MAX} patterns are allowed; {why}")));
+        return Err(QueryError::Pattern(format!(
+            "at most {PATTERNS_MAX} patterns are allowed; one with long repetitions of large classes counts as \
+             {LARGE_PATTERN_SHARES}, and with the option 'i', each large class of characters counts as a pattern"
+        )));
     }
     Ok(())
 }

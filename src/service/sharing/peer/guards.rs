@@ -53,7 +53,7 @@ impl Guard {
     }
 
     pub(super) fn error(self) -> SharingError {
-        SharingError::Invalid(String::from(match self {
+        SharingError::Overtaken(String::from(match self {
             Guard::Grant(..) => {
                 "these views were denied or revoked while this grant waited: repeat it if you still want it"
             }
