@@ -9,7 +9,8 @@
 //!
 //! Files that are written stay open from one operation to the next ([`OpenFiles`]):
 //! opening a file costs more than a write. The only visible effect is that a sync
-//! also reports the kernel's write errors since the file was opened.
+//! also reports the kernel's write errors since the file was opened. If somebody removes, moves or replaces an open file,
+//! its next operation fails: the next start would not find that data.
 //!
 //! **No room.** A full disk, a lack of inodes and an exceeded quota all give `StorageFull`. An operation that begins or
 //! replaces a file may use the node's [`Reserve`]. `Allocate` and the growth of a file never do.
@@ -23,6 +24,7 @@ use rustix::buffer::spare_capacity;
 use rustix::io::{pread, retry_on_intr};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -138,7 +140,7 @@ pub(super) struct OpenFiles {
     dir: PathBuf,
     reserve: Reserve,
     /// The most recently used file is last.
-    open: Vec<(String, File)>,
+    open: Vec<(String, File, FileId)>,
 }
 
 impl OpenFiles {
@@ -219,51 +221,60 @@ impl OpenFiles {
         let open = self.take(&name)?;
         let options = |create| private::file_options().write(true).create(create).truncate(false).clone();
         let create = || options(true).open(writable(&self.dir, &name)?);
-        let file = match (open, missing) {
-            (Some(file), _) => file,
-            (None, Missing::Fail) => options(false).open(self.dir.join(&name))?,
-            (None, Missing::Create) => create()?,
-            (None, Missing::CreateFromReserve) => self.reserve.lend(create)?,
+        let identified = |file: File| file_id(&file, Path::new("")).map(|id| (file, id));
+        let (file, id) = match (open, missing) {
+            (Some(open), _) => open,
+            (None, Missing::Fail) => identified(options(false).open(self.dir.join(&name))?)?,
+            (None, Missing::Create) => identified(create()?)?,
+            (None, Missing::CreateFromReserve) => identified(self.reserve.lend(create)?)?,
         };
         act(&file)?;
         if self.open.len() >= OPEN_MAX {
             self.open.remove(0);
         }
-        self.open.push((name, file));
+        self.open.push((name, file, id));
         Ok(())
     }
 
-    /// Takes the file `name` from the list of open files. If the file was deleted externally, its durable data
-    /// is lost, so this returns an error instead of creating the file again.
-    fn take(&mut self, name: &str) -> io::Result<Option<File>> {
-        let Some(at) = self.open.iter().rposition(|(open, _)| open == name) else { return Ok(None) };
-        let (_, file) = self.open.remove(at);
-        if count_names(&file)? == 0 {
-            let text = format!("'{name}' was removed while it was in use");
-            return Err(io::Error::new(ErrorKind::NotFound, text));
+    /// Takes the file `name` from the list of open files. If that name no longer leads to the file, its durable data is
+    /// lost, so this returns an error instead of creating the file again.
+    fn take(&mut self, name: &str) -> io::Result<Option<(File, FileId)>> {
+        let Some(at) = self.open.iter().rposition(|(open, ..)| open == name) else { return Ok(None) };
+        let (_, file, id) = self.open.remove(at);
+        match file_id(rustix::fs::CWD, &self.dir.join(name)) {
+            Ok(named) if named == id => Ok(Some((file, id))),
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => Err(io::Error::new(
+                ErrorKind::NotFound,
+                format!("'{name}' was removed or replaced while it was in use"),
+            )),
         }
-        Ok(Some(file))
     }
 
     /// Closes the file `name` before it is replaced, renamed or removed.
     fn close(&mut self, name: &str) {
-        self.open.retain(|(open, _)| open != name);
+        self.open.retain(|(open, ..)| open != name);
     }
 }
 
-/// Returns how many names a file has.
-fn count_names(file: &File) -> io::Result<u64> {
+/// The device and the inode of a file.
+type FileId = (u64, u64);
+
+/// Identifies the file at `path`, with `at` as the working directory. With an empty path, it identifies the open file `at`.
+fn file_id(at: impl AsFd, path: &Path) -> io::Result<FileId> {
     // After a look at its times, Linux gives a file a new time at the very next write, which costs a write of its inode.
     #[cfg(target_os = "linux")]
     {
-        use rustix::fs::{AtFlags, StatxFlags, statx};
-        if let Ok(status) = statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::NLINK)
-            && StatxFlags::from_bits_retain(status.stx_mask).contains(StatxFlags::NLINK)
-        {
-            return Ok(status.stx_nlink.into());
+        use rustix::fs::{AtFlags, StatxFlags, makedev, statx};
+        if let Ok(status) = statx(&at, path, AtFlags::EMPTY_PATH, StatxFlags::INO) {
+            return Ok((makedev(status.stx_dev_major, status.stx_dev_minor), status.stx_ino));
         }
     }
-    Ok(file.metadata()?.nlink())
+    let metadata = match path.as_os_str().is_empty() {
+        true => File::from(at.as_fd().try_clone_to_owned()?).metadata()?,
+        false => fs::metadata(path)?,
+    };
+    Ok((metadata.dev(), metadata.ino()))
 }
 
 /// Makes the next reads of the file go to the device. That is only advice, and other systems than Linux lack it.

@@ -170,6 +170,23 @@ fn a_segment_that_is_removed_under_a_running_node_is_a_failed_write_and_no_ackno
     node.stop();
 }
 
+#[test]
+fn no_write_is_acknowledged_in_a_folder_that_was_exchanged_for_its_copy() {
+    let (_dirs, dir) = kept();
+    let (node, heard) = alone(&dir);
+    wait_for(&heard, 2, &[]);
+    broadcast(&node, "three");
+    let exchange = r#"cp -a "$0" "$0.copy" && mv "$0" "$0.old" && mv "$0.copy" "$0""#;
+    let log = dir.join("replicated_log");
+    assert!(Command::new("sh").args(["-c", exchange]).arg(&log).status().expect("sh runs").success());
+    let receipt = node.broadcast(Delivery::Total, "in the old folder").expect("composed");
+    let is_acknowledged = receipt.wait(Duration::from_secs(20)).is_ok();
+    node.stop();
+    let segments = std::fs::read_dir(log.join("log")).expect("there is a log").flatten();
+    let mut contents = segments.map(|segment| std::fs::read(segment.path()).expect("readable"));
+    assert!(!is_acknowledged || contents.any(|bytes| bytes.windows(17).any(|it| it == b"in the old folder")));
+}
+
 /// A small file system, which is unmounted when this value is dropped.
 pub struct Small(PathBuf);
 
