@@ -35,6 +35,12 @@ impl Directory {
             Directory::Unchanged(files) => files.perform(op),
         }
     }
+
+    pub(super) fn close_files(&mut self) {
+        if let Directory::Changed(files) = self {
+            files.close_all();
+        }
+    }
 }
 
 /// An in-memory overlay on a read-only directory. The component's writes are lost when the node stops.

@@ -251,6 +251,10 @@ impl OpenFiles {
         }
     }
 
+    pub(super) fn close_all(&mut self) {
+        self.open.clear();
+    }
+
     /// Closes the file `name` before it is replaced, renamed or removed.
     fn close(&mut self, name: &str) {
         self.open.retain(|(open, ..)| open != name);

@@ -212,6 +212,16 @@ impl NodeShared {
         self.own_pools.values().chain([&self.pool, &self.disk, &self.files]).for_each(Pool::stop);
     }
 
+    /// Closes the files of all components, after the operations so far. A new incarnation must write to the files that it
+    /// reads, also if the directory was exchanged.
+    pub(super) fn close_files(self: &Arc<Self>) {
+        let node = self.clone();
+        self.disk.run(Box::new(move || {
+            let mut open = node.open.lock().unwrap_or_else(PoisonError::into_inner);
+            open.values_mut().for_each(|(directory, _)| directory.close_files());
+        }));
+    }
+
     /// Performs a component's disk operations in order and returns their results.
     pub(super) fn perform(&self, me: usize, ops: Vec<(Token, DiskOp)>) -> Vec<(Token, io::Result<DiskDone>)> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);

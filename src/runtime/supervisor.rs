@@ -143,6 +143,7 @@ impl Supervisor {
         let (voters, voter) = bound.as_ref().map_or((1, true), |bound| (bound.voters, bound.voter));
         let start_info = StartInfo { me, name: self.node.options.name.clone(), voters, voter };
         self.node.event_bus.begin(me);
+        self.node.close_files();
         let live = ActiveIncarnation::new(self.node.clone(), start_info);
         for mailbox in &live.mailboxes {
             mailbox.queue(ErasedInput::Started(live.start_info.clone()));
