@@ -35,8 +35,8 @@ pub(super) struct Evidence {
     pub(super) confirming: BTreeSet<u64>,
     /// Whether the copy lists too few members: see [`Doubt::Outgrown`](super::witness_file::Doubt::Outgrown).
     pub(super) is_outgrown: bool,
-    /// Whether the operator has said that the copy was only just restored, so that it has not served since.
-    pub(super) is_restored: bool,
+    /// Whether the copy has not served since it was put back: its files are new, or the operator has said so.
+    pub(super) has_not_served: bool,
     /// The newest end of a log when the copy first asked. It includes all that the original has acknowledged.
     pub(super) needed: (u64, u64),
 }
@@ -83,7 +83,7 @@ impl Standing {
 
 /// Judges the copy `own` on the node `me` by the standings of the replicas that are connected.
 pub(super) fn judge(me: NodeId, own: &Standing, others: &[&Standing], evidence: &Evidence) -> Verdict {
-    let Evidence { confirming, is_outgrown, is_restored, needed } = evidence;
+    let Evidence { confirming, is_outgrown, has_not_served, needed } = evidence;
     let all = || others.iter().copied().chain([own]);
     let answer = |replica: &u64| -> Option<&Standing> { all().find(|it| it.replica == *replica) };
     // An older log may list too few voters. So may a longer one, if it has grown apart from the later members.
@@ -94,7 +94,7 @@ pub(super) fn judge(me: NodeId, own: &Standing, others: &[&Standing], evidence: 
         let runs_soundly =
             |node: &NodeId| others.iter().any(|it| !it.is_copy && it.members.get(&it.replica) == Some(node));
         let apart = own.voters.iter().filter(|voter| !own.members.get(voter).is_some_and(runs_soundly)).count();
-        if *is_outgrown && !is_restored && own.is_majority(apart) {
+        if *is_outgrown && !has_not_served && own.is_majority(apart) {
             return Verdict::KeepData;
         }
         let peers = || voters.iter().filter(|it| it.replica != own.replica);
@@ -175,8 +175,8 @@ mod tests {
     #[test]
     fn a_copy_that_may_have_served_apart_from_the_later_members_keeps_its_data() {
         let later = [2, 3].map(|replica| voter(replica, false, 7, 3));
-        let verdict = |own_voters: u64, answers: usize, is_restored: bool| {
-            let evidence = Evidence { is_outgrown: true, is_restored, ..Evidence::default() };
+        let verdict = |own_voters: u64, answers: usize, has_not_served: bool| {
+            let evidence = Evidence { is_outgrown: true, has_not_served, ..Evidence::default() };
             judge(NodeId(1), &voter(1, true, 9, own_voters), &later.each_ref()[..answers], &evidence)
         };
         assert_eq!(

@@ -39,7 +39,8 @@ pub(super) struct Probation {
     began: Time,
     /// See [`Config::copy_wait`].
     wait: Duration,
-    is_restored: bool,
+    /// See [`Evidence::has_not_served`].
+    has_not_served: bool,
     is_reported: bool,
 }
 
@@ -69,7 +70,7 @@ impl Probation {
             repair,
             began: cx.now(),
             wait: config.copy_wait,
-            is_restored: config.is_restored.load(Ordering::Relaxed),
+            has_not_served: config.is_restored.load(Ordering::Relaxed) || witness.doubt() == Some(Doubt::Copied),
             is_reported: false,
         }
     }
@@ -147,7 +148,7 @@ impl Probation {
         let evidence = Evidence {
             confirming: confirming.map(|(_, answer)| answer.replica).collect(),
             is_outgrown: witness.doubt() == Some(Doubt::Outgrown),
-            is_restored: self.is_restored,
+            has_not_served: self.has_not_served,
             needed: self.needed,
         };
         // A single store that has gone back may have grown since. If not, it must not give out its revisions again.
