@@ -31,8 +31,8 @@
 //! | have a leader | [`Node::has_election`] | [guide::library] |
 //! | have the same order of commands on all nodes | [`Node::has_replicated_log`] | [guide::replicated_log] |
 //! | replicate my own state | [`machine::StateMachine`] | [guide::state_machines] |
-//! | spread work over the nodes by keys | [`actor::Actor`] | [guide::actors] |
-//! | publish and subscribe by name | [`topic::Topic`] | [guide::topics] |
+//! | spread work over the nodes by keys | [`service::actor::Actor`] | [guide::actors] |
+//! | publish and subscribe by name | [`service::topic::Topic`] | [guide::topics] |
 //! | store documents | [`Node::has_documents`] | [guide::documents] |
 //! | store files | [`Node::has_ring`] | [guide::ring] |
 //! | hide data in images | [`stego::embed`] | [guide::steganography] |
@@ -55,10 +55,11 @@
 // Actors and topics name the crate as its users do.
 extern crate self as nodewright;
 
+pub use base::encoding::{Encoding, EncodingError};
+pub use base::error::CallError;
+pub use base::{error, event, id};
 pub use bytes::Bytes;
 pub use component::{Undecodable, Unsent};
-pub use encoding::{Encoding, EncodingError};
-pub use error::CallError;
 #[cfg(feature = "cloud")]
 pub use node::Cloud;
 #[cfg(feature = "replicated_log")]
@@ -79,9 +80,13 @@ pub use protocol::election::{Epoch, Fence, LeaderElected, LeaderLost, RankBy, St
 pub use protocol::failure_detector::Suspicion;
 pub use protocol::membership::{Member, View};
 pub use protocol::request::Params;
+pub use runtime::transport::Credentials;
+pub use runtime::transport::keys::{ClusterSecret, KeyError, KeyPair, PublicKey};
 pub use runtime::{ComponentRestarted, DeadLetter, ExitReason, NodeCounters, NodeRestarted, Pending, use_one_arena};
-pub use transport::Credentials;
-pub use transport::keys::{ClusterSecret, KeyError, KeyPair, PublicKey};
+#[cfg(feature = "actors")]
+pub use service::actor;
+#[cfg(not(as_command))]
+pub use service::topic;
 
 /// The names that most programs need: `use nodewright::prelude::*;`.
 pub mod prelude {
@@ -95,7 +100,7 @@ pub mod prelude {
 /// [The guide](guide::overview) explains the values.
 pub mod overview {
     pub use crate::component::Proof;
-    pub use crate::service::overview::{
+    pub use crate::protocol::overview::{
         ClusterHistory, ClusterVerdict, CollectionOverview, ComponentOverview, CopiesPage, DocumentsOverview,
         FileCopies, FileCounts, FilesOverview, Gauges, Health, Hearing, HistoryPoint, HistorySpan, MachineUsage,
         MayStop, NodeGauges, NodeOverview, Overview, PageAccess, PartCopy, RepairProgress, Situation, StateSource,
@@ -110,7 +115,7 @@ pub mod overview {
 /// [`check`](machine::check) tests a machine under random faults. Needs the feature `replicated_log`.
 #[cfg(feature = "replicated_log")]
 pub mod machine {
-    pub use crate::encoding::{
+    pub use crate::base::encoding::{
         decode_whole, earlier_fingerprints, encode_whole, fingerprint, hash_positions, steady_fingerprint,
     };
     pub use crate::node::{MachineCheck, MachineHandle, check_machine as check};
@@ -203,12 +208,6 @@ pub mod map {
 #[cfg(feature = "documents")]
 pub mod documents {
     #[cfg(feature = "http")]
-    pub use crate::http::client::{
-        HttpClient, HttpClientRequest, HttpResponse, RemoteDocument, ServerEvent, ServerEvents, segment,
-    };
-    #[cfg(feature = "http")]
-    pub use crate::http::{BearerToken, Problem, TokenError};
-    #[cfg(feature = "http")]
     pub use crate::node::Http;
     pub use crate::node::{
         AsyncChanges, Changes, CollectionEvent, CollectionStream, DocumentIter, Documents, DocumentsHandle, WriteBatch,
@@ -225,7 +224,13 @@ pub mod documents {
         Written,
     };
     #[cfg(feature = "http")]
-    pub use crate::tls::{TlsError, TrustedRoots};
+    pub use crate::web::client::{
+        HttpClient, HttpClientRequest, HttpResponse, RemoteDocument, ServerEvent, ServerEvents, segment,
+    };
+    #[cfg(feature = "http")]
+    pub use crate::web::tls::{TlsError, TrustedRoots};
+    #[cfg(feature = "http")]
+    pub use crate::web::{BearerToken, Problem, TokenError};
 }
 
 /// The ring's file store: large files in parts, with copies on several nodes.
@@ -242,7 +247,7 @@ pub mod ring {
     pub use crate::service::ring::text::ClientError;
     pub use crate::service::ring::text::client_replies::{FileRow, FileStat, PushReceipt};
     pub use crate::service::ring::text::reply::{ErrorCode, RequestError};
-    pub use crate::tls::{TlsError, TrustedRoots};
+    pub use crate::web::tls::{TlsError, TrustedRoots};
 }
 
 /// Steganography: hides texts and files in images, in this process or by a service of several nodes.
@@ -263,7 +268,7 @@ pub mod stego {
         embed, embed_over, extract, extract_over, probe, report,
     };
     #[cfg(feature = "stego_service")]
-    pub use crate::tls::TrustedRoots;
+    pub use crate::web::tls::TrustedRoots;
 }
 
 /// Picture sharing: the owner of a picture decides how many times each person may look at it.
@@ -283,73 +288,31 @@ pub mod sharing {
     pub use crate::service::sharing::records::{CopyState, GrantStatus, PICTURE_BYTES_MAX, RequestStatus};
 }
 
-// L0: plain values and pure functions
+// The layers, lowest first. `src/README.md` explains them.
 #[macro_use]
-mod lab;
 #[cfg(not(feature = "lab"))]
-#[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "each service and the command use a part"))]
-mod access_key;
+mod base;
+#[macro_use]
 #[cfg(feature = "lab")]
-pub mod access_key;
-#[cfg(not(feature = "lab"))]
-mod codec;
-#[cfg(feature = "lab")]
-pub mod codec;
-#[cfg(not(feature = "lab"))]
-mod connection_limit;
-#[cfg(feature = "lab")]
-pub mod connection_limit;
-mod encoding;
-#[cfg(not(feature = "lab"))]
-mod envelope;
-#[cfg(feature = "lab")]
-pub mod envelope;
-pub mod error;
-pub mod event;
-pub mod id;
+pub mod base;
+#[cfg(all(feature = "cli", not(feature = "lab")))]
+mod cli;
+#[cfg(all(feature = "cli", feature = "lab"))]
+pub mod cli;
+pub mod component;
+pub mod guide;
 #[cfg(feature = "stego")]
 mod image_file;
-#[cfg(feature = "lab")]
-pub mod invariants;
-#[cfg(any(feature = "documents", feature = "ring"))]
-mod lifetime;
 #[cfg(not(as_command))]
 pub mod lsb;
-mod settings;
-#[cfg(any(feature = "documents", feature = "ring"))]
-mod shared_tree;
 #[cfg(not(feature = "lab"))]
-mod text;
+mod node;
 #[cfg(feature = "lab")]
-pub mod text;
-#[cfg(not(feature = "lab"))]
-mod time;
-#[cfg(feature = "lab")]
-pub mod time;
-#[cfg(not(feature = "lab"))]
-mod trace;
-#[cfg(feature = "lab")]
-pub mod trace;
-mod words;
-// L1: the component contract
-pub mod component;
-// L2: protocols
+pub mod node;
 #[cfg(not(feature = "lab"))]
 mod protocol;
 #[cfg(feature = "lab")]
 pub mod protocol;
-// L3: services
-#[cfg(not(feature = "lab"))]
-mod service;
-#[cfg(feature = "lab")]
-pub mod service;
-// L4: the two drivers, the front of the document store, the gateway of the ring, and their TLS
-#[cfg(feature = "pages")]
-#[cfg(not(feature = "lab"))]
-mod http;
-#[cfg(feature = "pages")]
-#[cfg(feature = "lab")]
-pub mod http;
 #[cfg(feature = "ring")]
 mod ring_client;
 #[cfg(all(feature = "http", feature = "ring"))]
@@ -362,33 +325,16 @@ pub mod ring_gateway;
 mod runtime;
 #[cfg(feature = "lab")]
 pub mod runtime;
+#[cfg(not(feature = "lab"))]
+mod service;
+#[cfg(feature = "lab")]
+pub mod service;
 #[cfg(not(as_command))]
 pub mod sim;
 #[cfg(not(feature = "lab"))]
-mod tls;
+mod web;
 #[cfg(feature = "lab")]
-pub mod tls;
-#[cfg(not(feature = "lab"))]
-mod transport;
-#[cfg(feature = "lab")]
-pub mod transport;
-// L5: the node
-#[cfg(not(feature = "lab"))]
-mod node;
-#[cfg(feature = "lab")]
-pub mod node;
-// L6: what stands on the public API, and the command
-#[cfg(feature = "actors")]
-pub mod actor;
-#[cfg(all(feature = "cli", not(feature = "lab")))]
-mod cli;
-#[cfg(all(feature = "cli", feature = "lab"))]
-pub mod cli;
-#[cfg(not(as_command))]
-mod extensions;
-pub mod guide;
-#[cfg(not(as_command))]
-pub mod topic;
+pub mod web;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use cli::main as command;

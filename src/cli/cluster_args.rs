@@ -2,13 +2,13 @@
 
 use super::CliError;
 use super::serving::folder_access::ServerAccess;
-use crate::error::CallError;
+use crate::base::error::CallError;
 use crate::node::credentials::SECRET_FILE;
 use crate::node::{NodeClient, are_several_nodes};
-use crate::service::overview::Situation;
-use crate::transport::Security;
-use crate::transport::client::ClientLink;
-use crate::transport::keys::ClusterSecret;
+use crate::protocol::overview::Situation;
+use crate::runtime::transport::Security;
+use crate::runtime::transport::client::ClientLink;
+use crate::runtime::transport::keys::ClusterSecret;
 use serde_json::Value;
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};

@@ -4,7 +4,7 @@ use super::CliError;
 use super::output_file::{Destination, unwritten};
 use super::terminal::Terminal;
 use crate::node::credentials;
-use crate::transport::keys::{self, ClusterSecret, KeyPair};
+use crate::runtime::transport::keys::{self, ClusterSecret, KeyPair};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 

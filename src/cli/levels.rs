@@ -4,11 +4,11 @@ use super::CliError;
 use super::cluster_args::{ClusterArgs, connect};
 use super::terminal::Terminal;
 use super::values::duration;
-use crate::error::{CallError, Effect};
+use crate::base::error::{CallError, Effect};
+use crate::base::settings::Setting;
+use crate::base::words::list;
 use crate::node::Node;
 use crate::protocol::replicated_log::{self as log, LEVEL_MAX, LevelRequest, LevelStatus};
-use crate::settings::Setting;
-use crate::words::list;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -81,7 +81,7 @@ pub(crate) fn limits(args: &LimitsArgs, terminal: &Terminal) -> Result<(), CliEr
     let request =
         args.set.clone().map_or(LevelRequest::ReadLatest, |(name, value)| LevelRequest::SetLimit(name, value));
     let line = |(name, value): (&String, &u64)| match name.contains("bytes") {
-        true => format!("{name} = {value} ({})", crate::words::size(*value)),
+        true => format!("{name} = {value} ({})", crate::base::words::size(*value)),
         false => format!("{name} = {value}"),
     };
     args.target.run(request, |status| status.limits.iter().map(line).collect::<Vec<_>>().join("\n"), terminal)

@@ -1,8 +1,8 @@
 //! The option `--allow-origin` of all commands that serve the REST API.
 
 use super::CliError;
-use crate::http::AllowedOrigins;
 use crate::node::Config;
+use crate::web::AllowedOrigins;
 
 #[derive(clap::Args)]
 pub(super) struct OriginArgs {

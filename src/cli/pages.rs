@@ -38,7 +38,7 @@ impl ChildPage {
 
     #[cfg(feature = "pages")]
     fn login(&self) -> Option<String> {
-        super::login::login_url(&crate::tls::Endpoint::new(&self.address, None), &self.token_file)
+        super::login::login_url(&crate::web::tls::Endpoint::new(&self.address, None), &self.token_file)
             .inspect_err(|error| log::warn!("{}", error.message))
             .ok()
     }

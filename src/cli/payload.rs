@@ -2,7 +2,7 @@
 //!
 //! `[node u64][incarnation_number u64][n u64][filling][crc32c u32]`, little endian.
 
-use crate::id::{Incarnation, NodeId};
+use crate::base::id::{Incarnation, NodeId};
 use crate::node::MESSAGE_BYTES_MAX;
 
 /// Bytes of the smallest payload.

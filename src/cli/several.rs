@@ -1,7 +1,7 @@
 //! Commands that work on several files, pictures or requests. One bad item does not stop the others.
 
 use super::CliError;
-use crate::words::counted;
+use crate::base::words::counted;
 
 /// The exit status of a request that may have been done.
 const UNKNOWN: u8 = 3;

@@ -13,7 +13,7 @@
 use super::CliError;
 use super::output_file::folder_of;
 use crate::protocol::replicated_log;
-use crate::transport::private;
+use crate::runtime::transport::private;
 use rustix::fs::FlockOperation::{self, NonBlockingLockExclusive, NonBlockingLockShared};
 use std::fs::{self, File};
 use std::io;

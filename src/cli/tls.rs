@@ -3,7 +3,7 @@
 
 use super::CliError;
 use crate::node::Config;
-use crate::tls::{ServerCertificate, TrustedRoots};
+use crate::web::tls::{ServerCertificate, TrustedRoots};
 use std::path::PathBuf;
 
 const IS_ABSENT: bool = cfg!(not(feature = "tls"));

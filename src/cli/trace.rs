@@ -2,7 +2,7 @@
 
 use super::terminal::Terminal;
 use super::{CliError, traces};
-use crate::trace::Replay;
+use crate::sim::diagram::Replay;
 
 use std::path::PathBuf;
 

@@ -2,9 +2,9 @@
 
 use super::CliError;
 use super::output_file::{OutputFile, protect_input, unwritten};
-use crate::id::Incarnation;
-use crate::text::Decoder;
-use crate::trace::{TimeBase, Trace, TraceEvent, merge};
+use crate::base::id::Incarnation;
+use crate::base::text::Decoder;
+use crate::base::trace::{TimeBase, Trace, TraceEvent, merge};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Write};

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 /// Reads `500ms`, `20s`, `1.5s`, `10m`, `2h`, `7d`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    crate::settings::duration(text)
+    crate::base::settings::duration(text)
         .ok_or_else(|| format!("'{text}' is not a duration: write 500ms, 20s, 1.5s, 10m or 2h"))
 }
 
 /// Reads a size in bytes: `4096`, `64KiB`, `1.5GiB`, `2GB`.
 pub fn size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    let bytes = crate::settings::size(text).and_then(|bytes| T::try_from(bytes).ok());
+    let bytes = crate::base::settings::size(text).and_then(|bytes| T::try_from(bytes).ok());
     bytes.ok_or_else(|| format!("'{text}' is not a size: write 4096, 64KiB, 1.5GiB or 2GB"))
 }
 
@@ -91,7 +91,11 @@ mod tests {
 
     #[test]
     fn durations_read_as_written() {
-        assert_eq!(<Duration as crate::settings::Setting>::read(&"1d".into()), duration("24h").ok(), "also in a file");
+        assert_eq!(
+            <Duration as crate::base::settings::Setting>::read(&"1d".into()),
+            duration("24h").ok(),
+            "also in a file"
+        );
         assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(duration("1.5s"), Ok(Duration::from_millis(1500)));
         assert_eq!(duration("10m"), Ok(Duration::from_secs(600)));

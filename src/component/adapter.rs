@@ -10,11 +10,11 @@ use super::members::{Members, Suspicion};
 use super::parked::{self, ParkedCalls};
 use super::timers::NamedTimers;
 use super::{Manifest, NetComponent};
-use crate::codec::{Items, take_head};
-use crate::encoding::from_compact;
-use crate::error::{CallError, Fault};
-use crate::id::{Incarnation, Kind, MessageId, NodeId};
-use crate::time::Time;
+use crate::base::codec::{Items, take_head};
+use crate::base::encoding::from_compact;
+use crate::base::error::{CallError, Fault};
+use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
+use crate::base::time::Time;
 use std::collections::BTreeMap;
 
 /// A component's state in human-readable form, as names and values.

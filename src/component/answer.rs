@@ -5,7 +5,7 @@
 
 use super::call::CallResult;
 use super::waiter::{Awaited, Waiter};
-use crate::error::CallError;
+use crate::base::error::CallError;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

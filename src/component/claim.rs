@@ -1,7 +1,7 @@
 //! What a node says about its cluster. The secret proves only that a node is no stranger: many clusters may share it.
 
-use crate::event::Event;
-use crate::id::NodeId;
+use crate::base::event::Event;
+use crate::base::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// A node's view of its cluster. The log makes it, and each handshake carries it.
@@ -80,4 +80,4 @@ impl Event for RunsTwice {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(cluster_claim: ClusterClaim);
+crate::base::codec::pinned::pinned!(cluster_claim: ClusterClaim);

@@ -1,7 +1,7 @@
 //! Crowds: clusters so large that members without a vote keep their idle traffic low.
 
-use crate::event::Event;
-use crate::id::NodeId;
+use crate::base::event::Event;
+use crate::base::id::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -6,9 +6,9 @@
 use super::call::AnyCall;
 use super::input::{DeliveredBatch, Lane, Progress, Target, To};
 use super::timers::TimerId;
-use crate::event::AnyEvent;
-use crate::id::{Incarnation, Kind};
-use crate::time::Time;
+use crate::base::event::AnyEvent;
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
 use bytes::Bytes;
 use std::any::Any;
 
@@ -192,7 +192,7 @@ pub trait Outbox {
     /// Reports to the component `to` the progress of its requests.
     fn progress(&mut self, to: Kind, progress: Progress);
     /// Calls a component of this node. If there is no answer, the driver answers with
-    /// [`CallError::TimedOut`](crate::error::CallError) [`SLACK`](super::SLACK) after
+    /// [`CallError::TimedOut`](crate::base::error::CallError) [`SLACK`](super::SLACK) after
     /// `deadline`, which is in the node's time.
     fn call(&mut self, token: Token, call: AnyCall, deadline: Time);
     /// Answers a call.

@@ -3,9 +3,9 @@
 use super::NetComponent;
 use super::effect::{StreamId, Token};
 use super::members::PeerChange;
-use crate::codec::Batch;
-use crate::event::AnyEvent;
-use crate::id::{Incarnation, Kind, MessageId, NodeId};
+use crate::base::codec::Batch;
+use crate::base::event::AnyEvent;
+use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;

@@ -5,11 +5,11 @@ use super::effect::{Erased, ReplyTo, StreamId, Token};
 use super::input::{DeliveredBatch, DiskDone, LoadSample, Progress, RequestNumber, StartInfo, StreamInput, Target};
 use super::members::PeerChange;
 use super::timers::TimerId;
-use crate::codec::Batch;
-use crate::error::CallError;
-use crate::event::AnyEvent;
-use crate::id::{Incarnation, Kind, MessageId};
-use crate::time::Time;
+use crate::base::codec::Batch;
+use crate::base::error::CallError;
+use crate::base::event::AnyEvent;
+use crate::base::id::{Incarnation, Kind, MessageId};
+use crate::base::time::Time;
 use bytes::Bytes;
 use std::io;
 
@@ -22,7 +22,7 @@ pub enum ErasedInput {
     Messages {
         /// The sender.
         from: Incarnation,
-        /// The block: see [`crate::codec`].
+        /// The block: see [`crate::base::codec`].
         block: Bytes,
     },
     /// See [`Input::Request`](super::Input::Request).

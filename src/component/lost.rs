@@ -1,8 +1,8 @@
 //! Events about lost messages. On threads, each one also leaves a warning and a dead letter.
 
 use super::manifest::ComponentName;
-use crate::event::Event;
-use crate::id::Incarnation;
+use crate::base::event::Event;
+use crate::base::id::Incarnation;
 
 /// This node has dropped unreadable messages. The sender does not learn of this.
 ///

@@ -1,7 +1,7 @@
 //! The static description of a component. The resolver composes nodes using only these manifests.
 
-use crate::event::EventType;
-use crate::id::Kind;
+use crate::base::event::EventType;
+use crate::base::id::Kind;
 
 /// A component's stable name: its wire kind is derived from it.
 pub type ComponentName = &'static str;

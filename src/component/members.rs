@@ -1,7 +1,7 @@
 //! The table of known nodes, the same for all components.
 
-use crate::event::Event;
-use crate::id::{Incarnation, NodeId};
+use crate::base::event::Event;
+use crate::base::id::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

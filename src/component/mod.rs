@@ -45,8 +45,8 @@ mod waiter;
 mod wiring;
 mod zones;
 
-pub use crate::codec::Batch;
-pub use crate::time::Time;
+pub use crate::base::codec::Batch;
+pub use crate::base::time::Time;
 pub use adapter::Inspection;
 pub(crate) use answer::{AnswerReceiver, AnswerSender, answer_slot};
 pub(crate) use call::CallResult;
@@ -98,8 +98,8 @@ internal! {
     use timers::TimerId;
 }
 
-use crate::error::Fault;
-use crate::id::MessageId;
+use crate::base::error::Fault;
+use crate::base::id::MessageId;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// A pluggable part of a node.
@@ -187,7 +187,7 @@ pub trait NetComponent: Sized + Send + 'static {
     }
 
     /// Returns whether the component can answer calls. Until then, calls wait; at their
-    /// deadline they are answered with [`NotReady`](crate::error::CallError::NotReady).
+    /// deadline they are answered with [`NotReady`](crate::base::error::CallError::NotReady).
     fn is_ready(&self) -> bool {
         true
     }

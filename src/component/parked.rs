@@ -3,8 +3,8 @@
 use super::call::AnyCall;
 use super::effect::{Outbox, ReplyTo};
 use super::timers::TimerId;
-use crate::error::CallError;
-use crate::time::Time;
+use crate::base::error::CallError;
+use crate::base::time::Time;
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 

@@ -2,7 +2,7 @@
 
 use super::wiring::listed;
 use super::{Capability, ComponentName, Manifest, RestartPolicy, RunMode};
-use crate::id::Kind;
+use crate::base::id::Kind;
 use std::fmt;
 
 /// A resolved composition.

@@ -1,7 +1,7 @@
 //! The event with which a service reports its health.
 
-use crate::event::Event;
-use crate::id::Kind;
+use crate::base::event::Event;
+use crate::base::id::Kind;
 use serde::{Deserialize, Serialize};
 
 const SERVICE_CHARS_MAX: usize = 96;

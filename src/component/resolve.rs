@@ -8,7 +8,7 @@
 use super::plan::{InclusionReason, Plan, Planned};
 use super::wiring::{WiringFault, WiringReport};
 use super::{Capability, ComponentName, ComponentStack, Factory, Manifest};
-use crate::id::Kind;
+use crate::base::id::Kind;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A component and the builder call that adds it.

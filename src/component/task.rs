@@ -1,6 +1,6 @@
 //! The user's futures, as both drivers hold them.
 
-use crate::error::CallError;
+use crate::base::error::CallError;
 use std::pin::Pin;
 use std::sync::Arc;
 

@@ -3,9 +3,9 @@
 
 use super::call::outcome;
 use super::*;
-use crate::error::{CallError, Fault};
-use crate::id::Kind;
-use crate::time::Time;
+use crate::base::error::{CallError, Fault};
+use crate::base::id::Kind;
+use crate::base::time::Time;
 use std::time::Duration;
 
 /// Becomes ready when it gets a sample of the load.

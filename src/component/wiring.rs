@@ -1,7 +1,7 @@
 //! Errors in a node's composition. Each fault names the builder calls that caused it and suggests a fix.
 
 use super::{Capability, ComponentName};
-use crate::error::Effect;
+use crate::base::error::Effect;
 use std::fmt;
 
 /// All faults of a composition, found in one pass.

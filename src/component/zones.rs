@@ -1,7 +1,7 @@
 //! Zones: the nodes of one zone may fail together.
 
-use crate::event::Event;
-use crate::id::NodeId;
+use crate::base::event::Event;
+use crate::base::id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

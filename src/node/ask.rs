@@ -3,8 +3,8 @@
 use super::message_body::MessageBody;
 use super::outgoing_request::{NodeRef, typed_answer, typed_request};
 use super::services::{Services, ServicesSignal};
+use crate::base::error::CallError;
 use crate::component::{Answers, Call, Context, Reply};
-use crate::error::CallError;
 use crate::protocol::request::PatientRequest;
 use std::fmt;
 use std::marker::PhantomData;

@@ -14,14 +14,14 @@ use super::peer_directory::PeerDirectory;
 pub use super::send_path::NAME;
 use super::send_window::{SendWindows, as_callback};
 use super::sender::{NodeSender, Outgoing, Recipient};
+use crate::base::envelope::Content;
+use crate::base::error::Fault;
+use crate::base::event::{AnyEvent, Event};
+use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::component::{
     Context, Delivered, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, StartInfo, Target,
     Timestamps, Undecodable,
 };
-use crate::envelope::Content;
-use crate::error::Fault;
-use crate::event::{AnyEvent, Event};
-use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::delivery::Delivery;
 use crate::protocol::election::LeaderView;
 use crate::protocol::failure_detector::Suspicion;
@@ -55,7 +55,7 @@ pub(super) struct NodeState {
     pub(super) delivered: Arc<AtomicU64>,
     /// The load of the node's web servers.
     #[cfg(feature = "pages")]
-    pub(super) http_load: Arc<crate::http::LoadMeter>,
+    pub(super) http_load: Arc<crate::web::LoadMeter>,
     /// The current leader, if the node takes part in an election.
     pub(super) leader: LeaderView,
     pub(super) sender: NodeSender,

@@ -1,12 +1,12 @@
 //! An iterator and a stream over the changes of a collection.
 
 use super::documents::DocumentsHandle;
-use crate::error::Effect;
+use crate::base::error::Effect;
+use crate::base::time::CENTURY;
 use crate::runtime::Pending;
 use crate::service::documents::{
     DocumentChange, DocumentChanges, DocumentError, QueryAnswer, RunQuery, StoreError, StoreReadResult,
 };
-use crate::time::CENTURY;
 use futures_core::Stream;
 use std::collections::VecDeque;
 use std::pin::Pin;

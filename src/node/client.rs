@@ -7,12 +7,12 @@
 //! refuses a number below the last one that it has applied.
 
 use super::services::STATS;
-use crate::error::CallError;
-use crate::id::Kind;
+use crate::base::error::CallError;
+use crate::base::id::Kind;
+use crate::base::time::CENTURY;
 use crate::protocol::request::{Message, Params, ReplyStatus, service_name};
-use crate::time::CENTURY;
-use crate::transport::Security;
-use crate::transport::client::{ClientError, ClientLink};
+use crate::runtime::transport::Security;
+use crate::runtime::transport::client::{ClientError, ClientLink};
 use bytes::Bytes;
 use serde_json::Value;
 use std::hash::{BuildHasher, RandomState};

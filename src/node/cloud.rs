@@ -3,8 +3,9 @@
 use super::client::SESSION;
 use super::sharing::{draw_landscape, system_entropy};
 use super::{DocumentsHandle, Node, Ring, Running, Steganography};
+use crate::base::error::Effect;
+use crate::base::settings::settings;
 use crate::component::Waiter;
-use crate::error::Effect;
 use crate::protocol::replicated_log::NumberedKeys;
 use crate::protocol::request::{self, Request};
 use crate::service::documents::json::{Plain, object};
@@ -12,7 +13,6 @@ use crate::service::documents::query::Filter;
 use crate::service::documents::{DocumentError, Find};
 use crate::service::sharing::records::PIECE_BYTES;
 use crate::service::stego::{self, EmbedOptions, Format, PasswordSession, Payload};
-use crate::settings::settings;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! Following a collection: its state, and every change after it.
 
 use super::documents::DocumentsHandle;
-use crate::error::Effect;
+use crate::base::error::Effect;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::{
     ANSWER_MAX, DocumentChange, DocumentChanges, DocumentError, DocumentPage, Find, FoundDocument, StoreError,

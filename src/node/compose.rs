@@ -9,6 +9,7 @@ use super::part::{Assembly, Driver};
 use super::send_window::SendWindows;
 use super::services::{Handlers, Services};
 use super::stats::StatsCollector;
+use crate::base::settings::Wrong;
 use crate::component::{
     Catalogue, ComponentStack, Factory, Manifest, Plan, RequestedComponent, WhenMissing, WiringFault, WiringReport,
     resolve,
@@ -20,7 +21,6 @@ use crate::protocol::failure_detector::{self, Detector};
 use crate::protocol::link;
 use crate::protocol::membership::{self, Membership};
 use crate::protocol::request::{self, Requests};
-use crate::settings::Wrong;
 use std::sync::Arc;
 
 /// A resolved node: the stack that a driver runs, the plan, and the state shared by the handle and the components.
@@ -176,7 +176,7 @@ impl Node {
                 // The server is no component.
                 #[cfg(feature = "http")]
                 if let Some((ceiling, http)) = component.memory_ceiling.as_mut().zip(self.parts.web.http.as_ref()) {
-                    *ceiling = ceiling.saturating_add(crate::http::HttpOptions::memory_ceiling(&http.limits()));
+                    *ceiling = ceiling.saturating_add(crate::web::HttpOptions::memory_ceiling(&http.limits()));
                 }
             }
         }

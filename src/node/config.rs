@@ -20,8 +20,8 @@ pub(crate) use wording::Wording;
 use super::builder::keys;
 use super::part::Tables;
 use super::{Node, Parts};
-use crate::error::Effect;
-use crate::settings::{Key, Section, Setting};
+use crate::base::error::Effect;
+use crate::base::settings::{Key, Section, Setting};
 use given::{Given, KeyName, KnownKey, Origin, known, path};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -102,7 +102,7 @@ impl Config {
     /// The file cannot be read.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let place = path.display().to_string();
-        match std::fs::read(path).and_then(crate::text::decode) {
+        match std::fs::read(path).and_then(crate::base::text::decode) {
             Ok(text) => Ok(Config::parse(&text, &place)),
             Err(error) => Err(ConfigError { problems: vec![format!("{place}: {error}")] }),
         }
@@ -350,7 +350,7 @@ impl Config {
         for key in S::KEYS.iter().filter(|key| (key.write)(defaults) != (key.write)(&S::default())) {
             let (name, text) = (path((S::NAME, key.name)), (key.write)(defaults).unwrap_or_default());
             if !self.has(&name) {
-                self.put(&known(), &name, |_| crate::settings::toml_value(&text), Origin::Default, "the default");
+                self.put(&known(), &name, |_| crate::base::settings::toml_value(&text), Origin::Default, "the default");
             }
         }
     }

@@ -2,7 +2,7 @@
 //! viewers get a JPEG or PNG file.
 
 use crate::image_file::{FileFault, converted::fit_metadata, heif::Heif, tiff};
-use crate::transport::private;
+use crate::runtime::transport::private;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};

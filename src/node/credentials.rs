@@ -7,12 +7,12 @@
 //! cluster need the same credentials, so a node that knows other nodes refuses to start instead.
 
 use super::builder::{Guard, Node, OwnToken, Secret};
+use crate::base::settings::Wrong;
 use crate::component::WiringFault;
 #[cfg(any(feature = "ring", feature = "stego_service"))]
 use crate::protocol::client_access::ClientAccess;
-use crate::settings::Wrong;
-use crate::transport::keys::{self, ClusterSecret, KeyError};
-use crate::transport::{self, private};
+use crate::runtime::transport::keys::{self, ClusterSecret, KeyError};
+use crate::runtime::transport::{self, private};
 use std::io;
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
@@ -191,7 +191,7 @@ pub(crate) fn new_token() -> Result<String, KeyError> {
 }
 
 fn read_token(file: &Path) -> Result<String, String> {
-    match std::fs::read(file).and_then(crate::text::decode).map_err(|error| error.to_string())?.trim() {
+    match std::fs::read(file).and_then(crate::base::text::decode).map_err(|error| error.to_string())?.trim() {
         "" => Err("the file is empty".into()),
         token => Ok(token.into()),
     }

@@ -1,8 +1,8 @@
 //! Errors of starting a node and of sending a message.
 
+use crate::base::encoding::Encoding;
+use crate::base::error::Effect;
 use crate::component::WiringReport;
-use crate::encoding::Encoding;
-use crate::error::Effect;
 use crate::protocol::delivery::Delivery;
 use thiserror::Error;
 

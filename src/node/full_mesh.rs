@@ -2,7 +2,7 @@
 
 use super::builder::Node;
 use super::part::Part;
-use crate::settings::Wrong;
+use crate::base::settings::Wrong;
 
 /// The builder calls of such services.
 #[derive(Default)]

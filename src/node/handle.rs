@@ -2,15 +2,15 @@
 
 #[cfg(feature = "tokio")]
 use super::tokio_runtime::TokioRuntime;
+use crate::base::error::CallError;
+use crate::base::id::Kind;
+use crate::base::time::Time;
 use crate::component::call::outcome;
 use crate::component::{AnswerReceiver, AnyCall, BoxedTask, Call, CallResult, ComponentStack, TaskLimit, Waiter};
-use crate::error::CallError;
-use crate::id::Kind;
 use crate::runtime::{Caller, Pending};
 #[cfg(not(as_command))]
 use crate::sim::{NodeIndex, World};
 use crate::sim::{Port, PortWanted};
-use crate::time::Time;
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;

@@ -4,13 +4,10 @@ use super::builder::{Http, Node};
 use super::cluster::{REMOVAL_STEP, has_files};
 use super::credentials::TOKEN_FILE;
 use super::running::Running;
+use crate::base::error::CallError;
+use crate::base::error::Effect;
+use crate::base::id::NodeId;
 use crate::component::{AnyCall, Call, WiringFault};
-use crate::error::CallError;
-use crate::error::Effect;
-use crate::http::{
-    AllowedOrigins, BearerToken, HttpLimits, HttpOptions, HttpServer, StoreBackend, StoreFuture, TokenError,
-};
-use crate::id::NodeId;
 use crate::protocol::replicated_log::{
     Consistency, FencingToken, IdempotencyKey, ReadDate, ReadStatus, RemoveMember, ReplicaStatus,
 };
@@ -18,6 +15,9 @@ use crate::runtime::Pending;
 use crate::service::documents::{
     CommandResult, DocumentError, QueryAnswer, ReadCommandOutcome, RunCommand, RunQuery, StoreCommand, StoreQuery,
     StoreReadResult, WriteReceipt,
+};
+use crate::web::{
+    AllowedOrigins, BearerToken, HttpLimits, HttpOptions, HttpServer, StoreBackend, StoreFuture, TokenError,
 };
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpListener};

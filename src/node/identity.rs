@@ -1,7 +1,7 @@
 //! Reads a node's identity from the replicated log in its directory.
 
 use super::builder::Node;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use crate::protocol::replicated_log::{IDENTITY, NAME, read_identity};
 use std::fs;
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use super::error::StartError;
 use super::running::Running;
-use crate::error::Effect;
+use crate::base::error::Effect;
 use crate::runtime::ExitReason;
 use thiserror::Error;
 

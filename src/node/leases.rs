@@ -2,7 +2,7 @@
 
 use super::handle::NodeHandle;
 use super::map::MapHandle;
-use crate::error::CallError;
+use crate::base::error::CallError;
 use crate::protocol::replicated_log::FencingToken;
 use crate::protocol::replicated_map::{
     AcquireLease, AwaitLeaseEnd, CommitLeased, HeldLease, ReleaseLease, Transaction, TxnOutcome,

@@ -2,7 +2,7 @@
 
 use super::client::NodeClient;
 use super::running::Running;
-use crate::error::CallError;
+use crate::base::error::CallError;
 use crate::protocol::replicated_log::{LevelRequest, LevelStatus, REQUEST};
 use std::time::Duration;
 

@@ -6,8 +6,8 @@ use super::log_files::LogFiles;
 use super::part::Part;
 #[cfg(feature = "replicated_log")]
 use super::part::{Assembly, Driver};
-use crate::service::overview::Composition;
-use crate::settings::Wrong;
+use crate::base::settings::Wrong;
+use crate::protocol::overview::Composition;
 #[cfg(feature = "replicated_log")]
 use crate::{
     component::{Factory, WiringFault},

@@ -4,13 +4,13 @@ use super::builder::Node;
 use super::handle::NodeHandle;
 use super::part::{Assembly, Driver, Part};
 use super::running::Running;
+use crate::base::error::CallError;
+use crate::base::settings::Wrong;
 use crate::component::Factory;
-use crate::error::CallError;
 use crate::protocol::own_machines::{
     CHANNEL, Committed, MachineHost, MachineType, MachineTypes, OwnMachines, Propose, Read, StateMachine, Versions,
 };
 use crate::protocol::replicated_log::{self, Consistency, FencingToken, IdempotencyKey};
-use crate::settings::Wrong;
 use std::marker::PhantomData;
 use std::time::Duration;
 

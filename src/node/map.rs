@@ -2,8 +2,8 @@
 
 use super::handle::NodeHandle;
 use super::running::Running;
-use crate::error::CallError;
-use crate::id::NodeId;
+use crate::base::error::CallError;
+use crate::base::id::NodeId;
 use crate::protocol::replicated_log::{self as log, Consistency, FencingToken, IdempotencyKey, ReplicaStatus};
 use crate::protocol::replicated_map::{
     Commit, CommitFenced, Get, KeyPage, KeyValue, List, MapChanges, ReadResult, Transaction, TxnOutcome, Watch,

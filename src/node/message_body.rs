@@ -3,9 +3,9 @@
 mod layout_check;
 
 use super::error::SendError;
-use crate::encoding::{Encoding, Refusal, from_compact};
-use crate::envelope::Envelope;
-use crate::id::Kind;
+use crate::base::encoding::{Encoding, Refusal, from_compact};
+use crate::base::envelope::Envelope;
+use crate::base::id::Kind;
 use serde::{Serialize, de::DeserializeOwned};
 use std::any::type_name;
 use std::fmt::Write;

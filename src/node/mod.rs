@@ -109,7 +109,7 @@ mod tokio_runtime;
 mod web_servers;
 
 pub use crate::component::Peer;
-pub use crate::transport::Security;
+pub use crate::runtime::transport::Security;
 pub use ask::Ask;
 pub use body::Body;
 #[cfg(feature = "cli")]

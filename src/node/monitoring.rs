@@ -2,9 +2,9 @@
 
 use super::overview::health;
 use super::running::Running;
-use crate::http::pages::OwnFigure;
-use crate::http::{KeyChecker, LoadMeter, Probes};
-use crate::tls::ServerCertificate;
+use crate::web::pages::OwnFigure;
+use crate::web::tls::ServerCertificate;
+use crate::web::{KeyChecker, LoadMeter, Probes};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,9 +78,9 @@ fn of_log(log: crate::protocol::replicated_log::LogFigures) -> impl Iterator<Ite
 }
 
 #[cfg(feature = "replicated_log")]
-impl crate::http::KeySource for Running {
-    fn read_keys(&self, confirmed: bool, timeout: Duration) -> crate::http::KeysFuture {
-        use crate::access_key::KeyRing;
+impl crate::web::KeySource for Running {
+    fn read_keys(&self, confirmed: bool, timeout: Duration) -> crate::web::KeysFuture {
+        use crate::base::access_key::KeyRing;
         use crate::protocol::access_keys::question;
         use crate::protocol::replicated_log::Consistency;
         let level = if confirmed { Consistency::Linearizable } else { Consistency::Stale };

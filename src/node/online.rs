@@ -1,7 +1,7 @@
 //! The nodes that are online now.
 
+use crate::base::event::Event;
 use crate::component::{Peer, PeerRole};
-use crate::event::Event;
 use crate::protocol::membership::Member;
 use std::fmt;
 

@@ -2,8 +2,8 @@
 
 use super::handle::NodeHandle;
 use super::message_body::{BodyType, EXPECTED_ANSWER, MessageBody, decode, encode};
-use crate::error::CallError;
-use crate::id::{Incarnation, NodeId};
+use crate::base::error::CallError;
+use crate::base::id::{Incarnation, NodeId};
 use crate::protocol::request::{Addressee, PatientRequest};
 use bytes::Bytes;
 use std::fmt;

@@ -8,14 +8,14 @@ use super::builder::Node;
 use super::callback_host::NodeState;
 use super::running::Running;
 use super::stats::StatsCollector;
+use crate::base::settings::{Section, Wrong};
+#[cfg(any(feature = "documents", feature = "ring"))]
+use crate::base::time::Time;
 use crate::component::{RequestedComponent, WiringFault};
+use crate::protocol::overview::Composition;
 #[cfg(feature = "replicated_log")]
 use crate::protocol::replicated_log;
 use crate::protocol::request;
-use crate::service::overview::Composition;
-use crate::settings::{Section, Wrong};
-#[cfg(any(feature = "documents", feature = "ring"))]
-use crate::time::Time;
 use std::path::Path;
 
 /// A service in a node under construction. The node calls each method on all parts, in the order of `parts!`.

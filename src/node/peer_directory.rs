@@ -1,7 +1,7 @@
 //! Names and states of all peers, for callbacks and for the node's handle.
 
+use crate::base::id::NodeId;
 use crate::component::{Members, Peer, PeerChange, PeerRole, Suspicion};
-use crate::id::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

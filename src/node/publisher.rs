@@ -7,8 +7,8 @@ use super::receipt::Receipt;
 use super::send_path::SendPath;
 use super::send_route::{SendRoute, append};
 use super::send_window::WaitPolicy;
-use crate::codec::BatchBuilder;
-use crate::envelope::Content;
+use crate::base::codec::BatchBuilder;
+use crate::base::envelope::Content;
 use std::sync::Arc;
 
 /// Size in bytes at which a batch is sent.

@@ -2,9 +2,9 @@
 
 use super::send_path::SendPath;
 use super::send_window::{DeliveryStage, WindowTicket};
+use crate::base::error::CallError;
+use crate::base::id::MessageId;
 use crate::component::RequestState;
-use crate::error::CallError;
-use crate::id::MessageId;
 use crate::protocol::delivery::Delivery;
 use std::pin::Pin;
 use std::sync::Arc;

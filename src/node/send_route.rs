@@ -1,9 +1,9 @@
 //! Where a user's message goes, and how it enters a batch.
 
 use super::error::SendError;
-use crate::codec::{Batch, BatchBuilder};
+use crate::base::codec::{Batch, BatchBuilder};
+use crate::base::envelope::Content;
 use crate::component::{SENT_BYTES_MAX, Target};
-use crate::envelope::Content;
 use crate::protocol::delivery::Delivery;
 use crate::protocol::link::BLOCK_BYTES_MAX;
 

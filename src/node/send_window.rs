@@ -8,12 +8,12 @@
 //! pending receipts report an unknown outcome. The next incarnation starts with empty windows.
 
 use super::error::SendError;
-use crate::codec::Batch;
+use crate::base::codec::Batch;
+use crate::base::error::CallError;
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::CENTURY;
 use crate::component::{FailedRange, FailureReason, Progress, Target};
-use crate::error::CallError;
-use crate::id::{Incarnation, Kind};
 use crate::protocol::delivery::{Delivery, Guarantee};
-use crate::time::CENTURY;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -432,13 +432,13 @@ impl SendWindows {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::NodeId;
+    use crate::base::id::NodeId;
 
     #[test]
     fn a_callback_can_reply_although_a_thread_has_filled_the_window() {
         let windows = SendWindows::new(1 << 20);
         windows.open(Incarnation::new(NodeId(1), 1));
-        let mut batch = crate::codec::BatchBuilder::default();
+        let mut batch = crate::base::codec::BatchBuilder::default();
         batch.push(|out| out.resize(out.len() + 1_000_000, 0));
         let (batch, target) = (batch.take().expect("one message"), Target::Node(NodeId(1)));
         let reserve = || windows.reserve(Delivery::BestEffort, target, &batch, WaitPolicy::None).ok();
@@ -449,7 +449,7 @@ mod tests {
     #[test]
     fn a_thread_can_send_although_later_messages_keep_the_window_full() {
         let of_size = |bytes: usize| {
-            let mut batch = crate::codec::BatchBuilder::default();
+            let mut batch = crate::base::codec::BatchBuilder::default();
             batch.push(|out| out.resize(out.len() + bytes, 0));
             batch.take().expect("one message")
         };

@@ -23,11 +23,11 @@ use super::handle::NodeHandle;
 use super::send_window::as_callback;
 pub use super::stats::STATS;
 use super::stats::{StatsCollector, StatsScope};
+use crate::base::error::{CallError, Fault};
+use crate::base::id::Kind;
 use crate::component::{
     self, Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, RestartPolicy, RunMode, Token,
 };
-use crate::error::{CallError, Fault};
-use crate::id::Kind;
 use crate::protocol::request::{self, ComponentRoute, HandlerReply, Request};
 use crate::runtime::Handle;
 use handlers::Handler;

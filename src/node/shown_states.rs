@@ -1,7 +1,7 @@
 //! Opens states to the node's page.
 
 use super::builder::Node;
-use crate::service::overview::{PageAccess, StateSource};
+use crate::protocol::overview::{PageAccess, StateSource};
 
 impl Node {
     /// Lets the node's [page](crate::guide::pages) list, show and perhaps delete the states of `source`, under `name`.

@@ -8,11 +8,11 @@ use super::part::Serve;
 use super::running::{LaterRunning, LeaveStep, Running, StartedNode};
 use super::send_path::SendPath;
 use super::{callback_host, callback_watchdog, credentials};
+use crate::base::id::{Incarnation, Kind};
 use crate::component::WiringReport;
-use crate::id::{Incarnation, Kind};
 use crate::protocol;
+use crate::runtime::transport::{self, PeerAddr};
 use crate::runtime::{self, Recording};
-use crate::transport::{self, PeerAddr};
 use std::borrow::BorrowMut;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -71,7 +71,7 @@ impl Node {
         #[cfg(feature = "tls")]
         if self.has_port_clients() {
             let certificate = self.parts.web.in_use.get().cloned();
-            links.client_cipher = certificate.map(|it| Arc::new(crate::tls::PortCipher::new(it)) as _);
+            links.client_cipher = certificate.map(|it| Arc::new(crate::web::tls::PortCipher::new(it)) as _);
         }
         links.has_cluster = self.has_log();
         #[cfg(feature = "replicated_log")]

@@ -5,7 +5,7 @@ use super::callback_host::NodeState;
 use crate::component::PeerRole;
 use crate::protocol::request::{HandlerReply, OutgoingRequest, Request, RequestTarget};
 use crate::runtime::{Handle, Pending};
-use crate::tls::ServerCertificate;
+use crate::web::tls::ServerCertificate;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use std::sync::{Arc, OnceLock};

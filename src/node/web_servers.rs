@@ -1,6 +1,6 @@
 //! The web servers of a started node.
 
-use crate::http::pages::{PageServer, Site};
+use crate::web::pages::{PageServer, Site};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -12,5 +12,5 @@ pub(super) struct WebServers {
     pub(super) is_tls: bool,
     pub(super) page: Option<PageServer>,
     #[cfg(feature = "http")]
-    pub(super) rest: Option<crate::http::HttpServer>,
+    pub(super) rest: Option<crate::web::HttpServer>,
 }

@@ -1,8 +1,8 @@
-//! The [access keys](crate::access_key) as a state machine of the log.
+//! The [access keys](crate::base::access_key) as a state machine of the log.
 
-use crate::access_key::{AccessKey, KeyRing};
-use crate::codec::why_undecodable;
-use crate::id::Kind;
+use crate::base::access_key::{AccessKey, KeyRing};
+use crate::base::codec::why_undecodable;
+use crate::base::id::Kind;
 use crate::protocol::replicated_log::{Consistency, FencingToken, LogId, Propose, Query, QueryOutcome, StateMachine};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -124,4 +124,4 @@ impl StateMachine for KeyMachine {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(access_keys: KeyChange, KeyMachine);
+crate::base::codec::pinned::pinned!(access_keys: KeyChange, KeyMachine);

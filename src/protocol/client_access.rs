@@ -2,7 +2,7 @@
 //!
 //! A token holds for every client, also for those on the same machine.
 
-use crate::access_key::is_same_secret;
+use crate::base::access_key::is_same_secret;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -14,6 +14,7 @@ pub mod leader_balancer;
 pub mod link;
 pub mod membership;
 pub mod ordering;
+pub mod overview;
 #[cfg(feature = "replicated_log")]
 pub mod own_machines;
 #[cfg(feature = "replicated_log")]

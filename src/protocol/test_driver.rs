@@ -1,14 +1,14 @@
 //! One component driven by hand, in virtual time: for unit tests of protocols.
 
-use crate::codec::{put_item, take_head};
+use crate::base::codec::{put_item, take_head};
+use crate::base::error::Fault;
+use crate::base::event::{AnyEvent, Event};
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
 use crate::component::{
     Adapter, Answers, AnyCall, AnyComponent, Call, ComponentEffect, Effects, EndReason, ErasedInput, Lane,
     NetComponent, PeerChange, PeerRole, ReplyTo, StartInfo, TimerId, To, Token,
 };
-use crate::error::Fault;
-use crate::event::{AnyEvent, Event};
-use crate::id::{Incarnation, Kind};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,7 +69,7 @@ impl<C: NetComponent> TestDriver<C> {
     pub(crate) fn try_message(&mut self, from: Incarnation, head: &C::Message, body: &[u8]) -> Result<Did, Fault> {
         let mut block = Vec::new();
         put_item(&mut block, |out| {
-            crate::codec::put_head(out, head);
+            crate::base::codec::put_head(out, head);
             out.extend_from_slice(body);
         });
         self.try_give(ErasedInput::Messages { from, block: Bytes::from(block) })

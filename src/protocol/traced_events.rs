@@ -4,8 +4,8 @@
 use super::delivery::{Delivery, Gap, GapReason};
 use super::failure_detector::Suspicion;
 use super::membership::{AckStalled, NeverMet};
-use crate::event::AnyEvent;
-use crate::trace::TraceEvent;
+use crate::base::event::AnyEvent;
+use crate::base::trace::TraceEvent;
 
 /// Longest text of an event that is kept.
 const TEXT_CHARS_MAX: usize = 200;

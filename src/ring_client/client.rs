@@ -9,7 +9,7 @@ use crate::service::ring::client::{BLOCK_BYTES, FolderEntry, ReadPosition};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{FileRow, FileStat, PushReceipt, version};
 use crate::service::ring::text::{ClientError, ListRequest, RingRequest};
-use crate::tls::TrustedRoots;
+use crate::web::tls::TrustedRoots;
 use std::fmt;
 use std::io::Read;
 use std::sync::Arc;
@@ -269,7 +269,7 @@ impl Client {
     /// Keeps the nodes from repeating writes of a file or a folder for clients that have gone. Changes no file.
     #[cfg(feature = "cli")]
     pub(crate) fn barrier(&self, barrier: crate::service::ring::catalog::Barrier) -> Result<(), ClientError> {
-        use crate::error::Effect;
+        use crate::base::error::Effect;
         use crate::service::ring::text::{json::JsonRequest, reply::ErrorCode};
 
         let request = RingRequest::Json(JsonRequest::Barrier(barrier));

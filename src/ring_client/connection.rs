@@ -4,7 +4,7 @@ use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, brok
 use crate::service::ring::text::client_replies::OK;
 use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::{ClientError, RingRequest};
-use crate::tls::{BlockingStream, Endpoint, LeftAddresses};
+use crate::web::tls::{BlockingStream, Endpoint, LeftAddresses};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};

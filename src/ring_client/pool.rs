@@ -1,12 +1,12 @@
 //! Chooses the node for each request, repeats requests, keeps idle connections, and keeps the order of writes.
 
 use super::connection::Connection;
-use crate::error::Effect;
+use crate::base::error::Effect;
 use crate::service::ring::client::AGAIN_AFTER;
 use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::reply::{ErrorCode, FENCED, REMOVED};
 use crate::service::ring::text::{ClientError, RingRequest};
-use crate::tls::{Endpoint, LeftAddresses, TrustedRoots};
+use crate::web::tls::{Endpoint, LeftAddresses, TrustedRoots};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

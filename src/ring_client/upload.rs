@@ -2,7 +2,7 @@
 
 use super::connection::Connection;
 use super::pool::Pool;
-use crate::error::Effect;
+use crate::base::error::Effect;
 use crate::service::ring::catalog::Labels;
 use crate::service::ring::client::{BLOCK_BYTES, broken, frame_head};
 use crate::service::ring::name::FileName;

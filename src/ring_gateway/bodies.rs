@@ -1,8 +1,8 @@
 //! The bodies of HTTP requests and responses.
 
 use super::failover_read::FailoverRead;
-use crate::http::server::meaning::check_headers;
 use crate::service::ring::text::ClientError;
+use crate::web::server::meaning::check_headers;
 use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::channel::{Channel, Sender};

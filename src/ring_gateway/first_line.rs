@@ -1,8 +1,8 @@
 //! Reads the line by which a client shows its protocol and its request.
 
-use crate::http::server::socket::Socket;
 use crate::service::ring::text::HEADER_BYTES_MAX;
-use crate::tls;
+use crate::web::server::socket::Socket;
+use crate::web::tls;
 use bytes::{Bytes, BytesMut};
 use std::io;
 use tokio::io::AsyncReadExt;

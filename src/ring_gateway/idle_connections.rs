@@ -1,7 +1,7 @@
 //! Keeps connections to the nodes between two requests. A new connection costs more than a small request.
 
 use super::node_connection::NodeConnection;
-use crate::http::BearerToken;
+use crate::web::BearerToken;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::ThreadId;

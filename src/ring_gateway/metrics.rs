@@ -2,11 +2,11 @@
 
 use super::bodies::{ResponseBody, whole};
 use super::nodes::Nodes;
-use crate::http::pages::{METRICS_TYPE, OwnFigure};
-use crate::http::server::auth::{self, AccessError};
-use crate::http::server::listener::Client;
-use crate::http::{BearerToken, LoadMeter};
 use crate::service::ring::text::ClientError;
+use crate::web::pages::{METRICS_TYPE, OwnFigure};
+use crate::web::server::auth::{self, AccessError};
+use crate::web::server::listener::Client;
+use crate::web::{BearerToken, LoadMeter};
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Method, Request, Response};
 

@@ -65,6 +65,6 @@ mod server;
 mod state;
 mod web;
 
-pub use crate::http::server::origins::WebOrigin;
+pub use crate::web::server::origins::WebOrigin;
 pub use options::{GatewayLimits, GatewayOptions, NodeEncryption};
 pub use server::Gateway;

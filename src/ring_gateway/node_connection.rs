@@ -3,12 +3,12 @@
 use super::names::Names;
 use super::node_stream::{self, NodeStream};
 use super::options::{GatewayLimits, NodeEncryption};
-use crate::http::BearerToken;
-use crate::http::server::socket::send;
 use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
 use crate::service::ring::text::client_replies::accepted;
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
+use crate::web::BearerToken;
+use crate::web::server::socket::send;
 use bytes::{Bytes, BytesMut};
 use std::io;
 use std::net::SocketAddr;

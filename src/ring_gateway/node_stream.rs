@@ -1,7 +1,7 @@
 //! The bytes between the gateway and a node, with or without TLS.
 
 use super::options::NodeEncryption;
-use crate::tls::Endpoint;
+use crate::web::tls::Endpoint;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! The settings of a gateway.
 
-use crate::http::BearerToken;
-use crate::http::server::limits::connections_by_default;
-use crate::http::server::listener::PortRules;
-use crate::http::server::origins::WebOrigin;
-use crate::tls::{ServerCertificate, TrustedRoots};
+use crate::web::BearerToken;
+use crate::web::server::limits::connections_by_default;
+use crate::web::server::listener::PortRules;
+use crate::web::server::origins::WebOrigin;
+use crate::web::tls::{ServerCertificate, TrustedRoots};
 use std::sync::Arc;
 use std::time::Duration;
 

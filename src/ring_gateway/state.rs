@@ -2,16 +2,16 @@
 
 use super::nodes::Nodes;
 use super::options::GatewayLimits;
-use crate::connection_limit::NoRoom;
-use crate::http::server::connections::{AcceptedConnection, RequestInProgress};
-use crate::http::server::cutoff::Cutoff;
-use crate::http::server::listener::Client;
-use crate::http::server::meter::Load;
-use crate::http::server::origins::AllowedOrigins;
-use crate::http::server::rate::RateLimit;
-use crate::http::server::turns::{Owner, Turns};
-use crate::http::{BearerToken, LoadMeter};
+use crate::base::connection_limit::NoRoom;
 use crate::service::ring::text::ClientError;
+use crate::web::server::connections::{AcceptedConnection, RequestInProgress};
+use crate::web::server::cutoff::Cutoff;
+use crate::web::server::listener::Client;
+use crate::web::server::meter::Load;
+use crate::web::server::origins::AllowedOrigins;
+use crate::web::server::rate::RateLimit;
+use crate::web::server::turns::{Owner, Turns};
+use crate::web::{BearerToken, LoadMeter};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,14 +6,14 @@ use super::mailbox::Mailbox;
 use super::network::LinkAccess;
 use super::node::NodeShared;
 use super::streams::StreamTable;
+use crate::base::error::CallError;
+use crate::base::event::{AnyEvent, EventType};
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
+use crate::base::trace::TraceEvent;
 use crate::component::{
     ComponentName, DiskOp, Erased, ErasedInput, Manifest, PeerChange, ReplyTo, StartInfo, Token, effect::ErasedJob,
 };
-use crate::error::CallError;
-use crate::event::{AnyEvent, EventType};
-use crate::id::{Incarnation, Kind};
-use crate::time::Time;
-use crate::trace::TraceEvent;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};

@@ -1,10 +1,10 @@
 //! The user's outstanding calls.
 
 use super::polling::poll_briefly;
+use crate::base::error::CallError;
+use crate::base::time::Time;
 use crate::component::call::outcome;
 use crate::component::{AnswerReceiver, AnswerSender, Call, Erased, Token, answer_slot};
-use crate::error::CallError;
-use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -8,10 +8,10 @@ use super::mailbox::{ComponentGuard, Mailbox, weight};
 use super::outbox::{ComponentOutbox, OutboxState};
 use super::panics::caught;
 use super::timers::Deadline;
+use crate::base::error::{CallError, Fault};
+use crate::base::id::Kind;
+use crate::base::time::Time;
 use crate::component::{AnyComponent, ComponentName, ErasedInput, RestartPolicy, StreamId, Token};
-use crate::error::{CallError, Fault};
-use crate::id::Kind;
-use crate::time::Time;
 use std::collections::VecDeque;
 use std::time::Duration;
 

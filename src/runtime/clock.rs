@@ -1,7 +1,7 @@
 //! The clock of a running node.
 
-use crate::time::{CENTURY, Time};
-use crate::transport::TransportClock;
+use super::transport::TransportClock;
+use crate::base::time::{CENTURY, Time};
 use std::time::Instant;
 
 /// Measures [`Time`] from the start of the driver. Keeps running across incarnations and, on Linux, during a suspend.

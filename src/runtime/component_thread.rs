@@ -7,10 +7,10 @@ use super::events::ComponentRestarted;
 use super::mailbox::{ComponentGuard, Mailbox};
 use super::node::SupervisorEvent;
 use super::restart_budget::RestartBudget;
+use crate::base::error::Fault;
+use crate::base::event::AnyEvent;
+use crate::base::time::Time;
 use crate::component::{ErasedInput, RestartPolicy};
-use crate::error::Fault;
-use crate::event::AnyEvent;
-use crate::time::Time;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 

@@ -4,11 +4,11 @@
 //! the fault. After a second failure, the input becomes a dead letter. In a block or batch, only the failing
 //! message is skipped. Earlier messages are not repeated, and later messages are still delivered.
 
-use crate::codec::{Batch, Items};
+use crate::base::codec::{Batch, Items};
+use crate::base::event::AnyEvent;
+use crate::base::id::MessageId;
+use crate::base::time::Time;
 use crate::component::{ComponentName, DeliveredBatch, ErasedInput, ReplyTo, Undecodable, Unsent};
-use crate::event::AnyEvent;
-use crate::id::MessageId;
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};

@@ -17,8 +17,8 @@
 
 use super::disk_reserve::{Reserve, lacks_room};
 use super::disk_space::{allocate, occupy};
+use super::transport::private;
 use crate::component::{DiskDone, DiskOp, RESERVED, check_name, file_to_read};
-use crate::transport::private;
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::io::{pread, retry_on_intr};

@@ -7,7 +7,7 @@
 //! A snapshot of the file system keeps the blocks of deleted files, so the reserve frees nothing while it is in one.
 
 use super::disk_space::occupy;
-use crate::transport::private;
+use super::transport::private;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;

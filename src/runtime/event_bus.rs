@@ -2,9 +2,9 @@
 //! users' subscriptions.
 
 use super::counters::{AtomicCounters, count};
+use crate::base::event::{AnyEvent, EventType};
+use crate::base::id::Incarnation;
 use crate::component::{ErasedInput, Members, PeerChange};
-use crate::event::{AnyEvent, EventType};
-use crate::id::Incarnation;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

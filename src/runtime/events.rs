@@ -1,7 +1,7 @@
 //! Events that the runtime itself publishes.
 
-use crate::event::Event;
-use crate::id::Incarnation;
+use crate::base::event::Event;
+use crate::base::id::Incarnation;
 
 /// A component failed and was restarted, while the rest of the node kept running.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -10,16 +10,16 @@ use super::mailbox::{ComponentGuard, Mailbox};
 use super::node::{ExitReason, NodePhase, NodeShared, SupervisorEvent};
 use super::pool::on_worker;
 use super::tasks;
-use crate::codec::Batch;
+use super::transport::Links;
+use crate::base::codec::Batch;
+use crate::base::error::CallError;
+use crate::base::event::{AnyEvent, EventType};
+use crate::base::id::{Incarnation, Kind, MessageId};
+use crate::base::time::Time;
 use crate::component::{
     AnswerReceiver, AnyCall, BoxedTask, Call, ComponentName, Erased, ErasedInput, Inspection, ReplyTo, RequestNumber,
     RequestState, SLACK, Target, TaskLimit, Waiter, description,
 };
-use crate::error::CallError;
-use crate::event::{AnyEvent, EventType};
-use crate::id::{Incarnation, Kind, MessageId};
-use crate::time::Time;
-use crate::transport::Links;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

@@ -2,8 +2,8 @@
 
 use super::disk;
 use super::disk_reserve::{Reserve, lacks_room};
-use crate::id::IncarnationNumber;
-use crate::transport::{FileLock, private};
+use super::transport::{FileLock, private};
+use crate::base::id::IncarnationNumber;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;

@@ -4,9 +4,9 @@
 //!
 //! **Bound.** Each entry belongs to a future, and goes with it.
 
+use crate::base::id::Kind;
+use crate::base::time::Time;
 use crate::component::{AnswerReceiver, AnyCall};
-use crate::id::Kind;
-use crate::time::Time;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -57,6 +57,7 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 mod timers;
+pub mod transport;
 
 #[cfg(feature = "ring")]
 pub(crate) use allocator::keep_freed_blocks;
@@ -70,10 +71,9 @@ pub use incarnation_number::DirError;
 pub use node::ExitReason;
 pub use recorder::Recording;
 
+use crate::base::envelope::PRIVATE_MESSAGES;
+use crate::base::id::{Incarnation, Kind, NodeId};
 use crate::component::{ComponentName, ComponentStack};
-use crate::envelope::PRIVATE_MESSAGES;
-use crate::id::{Incarnation, Kind, NodeId};
-use crate::transport::{self, Links, PeerAddr};
 use clock::NodeClock;
 pub(crate) use handle::Caller;
 use incarnation_number::IncarnationCounter;
@@ -89,6 +89,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use supervisor::Supervisor;
 pub(crate) use tasks::share_thread;
+use transport::{Links, PeerAddr};
 
 /// Settings of a node that are independent of its components.
 #[derive(Clone, Debug)]

@@ -4,12 +4,12 @@ use super::active_incarnation::ActiveIncarnation;
 use super::counters::count;
 use super::node::SupervisorEvent;
 use super::streams::STREAM;
+use super::transport::ClientConnection;
+use super::transport::{LinkEvents, Links, ReceivedBlock};
+use crate::base::event::AnyEvent;
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
 use crate::component::{ClusterMet, ErasedInput, Lane, PeerChange, RunsTwice, To};
-use crate::event::AnyEvent;
-use crate::id::{Incarnation, Kind};
-use crate::time::Time;
-use crate::transport::ClientConnection;
-use crate::transport::{LinkEvents, Links, ReceivedBlock};
 use bytes::Bytes;
 use std::sync::{Arc, Weak};
 

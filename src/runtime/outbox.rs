@@ -12,15 +12,15 @@ use super::active_incarnation::ActiveIncarnation;
 use super::node::SupervisorEvent;
 use super::request_totals::RequestTotals;
 use super::timers::{Deadline, Timers};
-use crate::codec::{BatchBuilder, put_item};
+use crate::base::codec::{BatchBuilder, put_item};
+use crate::base::error::CallError;
+use crate::base::event::AnyEvent;
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
 use crate::component::{
     AnyCall, ClusterClaim, DeliveredBatch, DiskOp, Erased, ErasedInput, Lane, Outbox, Progress, ReplyTo,
     SENT_BYTES_MAX, SLACK, StreamId, StreamOp, Target, TimerId, To, Token, Unsent, effect::ErasedJob,
 };
-use crate::error::CallError;
-use crate::event::AnyEvent;
-use crate::id::{Incarnation, Kind};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

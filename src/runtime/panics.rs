@@ -2,8 +2,8 @@
 
 use super::active_incarnation::ActiveIncarnation;
 use super::counters::count;
+use crate::base::error::Fault;
 use crate::component::panic_text;
-use crate::error::Fault;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Runs a component's code; a panic is a broken invariant.

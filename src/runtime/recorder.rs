@@ -1,4 +1,4 @@
-//! Records a node's activity into a [trace](crate::trace) in the background.
+//! Records a node's activity into a [trace](crate::base::trace) in the background.
 //!
 //! Recording an event only queues it and never blocks. A separate thread encodes, hashes and writes the entries.
 //!
@@ -10,17 +10,17 @@
 //! Records reach the operating system within [`FLUSH_EVERY`], so a killed process loses only its latest records.
 
 use super::clock::NodeClock;
-use crate::codec::Batch;
-use crate::component::{DeliveredBatch, EndReason, Lane, PeerChange, Target};
-use crate::envelope::Content;
-use crate::event::AnyEvent;
-use crate::id::{Incarnation, Kind, MessageId};
-use crate::protocol::link::{self, FrameHeader};
-use crate::time::Time;
-use crate::trace::{
+use super::transport::{FrameDirection, FrameObserver, private};
+use crate::base::codec::Batch;
+use crate::base::envelope::Content;
+use crate::base::event::AnyEvent;
+use crate::base::id::{Incarnation, Kind, MessageId};
+use crate::base::time::Time;
+use crate::base::trace::{
     self, FrameId, TraceEndReason, TraceEvent, TraceHeader, TraceRecord, TraceTimestamps, Writer, text,
 };
-use crate::transport::{FrameDirection, FrameObserver, private};
+use crate::component::{DeliveredBatch, EndReason, Lane, PeerChange, Target};
+use crate::protocol::link::{self, FrameHeader};
 use std::fs::File;
 use std::io::{self, BufWriter};
 use std::path::PathBuf;
@@ -209,7 +209,8 @@ impl std::fmt::Debug for TraceRecorder {
     }
 }
 
-const NOBODY: Incarnation = Incarnation { node: crate::id::NodeId(0), number: crate::id::IncarnationNumber(0) };
+const NOBODY: Incarnation =
+    Incarnation { node: crate::base::id::NodeId(0), number: crate::base::id::IncarnationNumber(0) };
 
 /// Returns the trace id of a frame; `None` for probes, frames without a block, and frames of clients.
 fn frame(header: &FrameHeader, peer: Incarnation) -> Option<FrameId> {
@@ -331,12 +332,12 @@ fn body(message: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::BatchBuilder;
-    use crate::id::NodeId;
-    use crate::trace::{Trace, TraceEnd};
+    use crate::base::codec::BatchBuilder;
+    use crate::base::id::NodeId;
+    use crate::base::trace::{Trace, TraceEnd};
     use std::io::BufReader;
 
-    const ME: Incarnation = Incarnation { node: NodeId(7), number: crate::id::IncarnationNumber(1) };
+    const ME: Incarnation = Incarnation { node: NodeId(7), number: crate::base::id::IncarnationNumber(1) };
     const APP: Kind = Kind::of("app");
 
     fn recording(name: &str, bytes_max: u64) -> Recording {

@@ -3,9 +3,9 @@
 //! A delivery component counts a channel's requests for the whole incarnation, but a restarted component counts
 //! from one again. The difference is subtracted from each progress report.
 
-use crate::codec::Batch;
+use crate::base::codec::Batch;
+use crate::base::id::Kind;
 use crate::component::{FailedRange, Progress, Target};
-use crate::id::Kind;
 use std::collections::BTreeMap;
 
 /// Messages and bytes.

@@ -1,6 +1,6 @@
 //! How often a node or a component may restart.
 
-use crate::time::Time;
+use crate::base::time::Time;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 //!
 //! **Bound.** `NodeHandle::spawn` limits the number of tasks, and a task is in the queue at most once.
 
+use crate::base::error::CallError;
 use crate::component::BoxedTask;
-use crate::error::CallError;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -4,8 +4,8 @@
 //! skipped. The heap is rebuilt when more than half of it is stale. So a timer that is set repeatedly, as in a
 //! failure detector, does not make the heap grow.
 
+use crate::base::time::Time;
 use crate::component::{TimerId, Token};
-use crate::time::Time;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 

@@ -1,6 +1,6 @@
 //! The time that bytes need on a thin link, and the count of all bytes sent.
 
-use crate::time::Time;
+use crate::base::time::Time;
 use std::num::NonZeroU64;
 use std::time::Duration;
 

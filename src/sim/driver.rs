@@ -14,11 +14,11 @@ use super::randomness::Source;
 use super::simulated_user::APP;
 use super::trace::SimTraceEvent;
 use super::world::World;
+use crate::base::envelope::Content;
+use crate::base::error::{CallError, Fault};
+use crate::base::id::{Kind, MessageId};
+use crate::base::time::Time;
 use crate::component::{ErasedInput, StartInfo};
-use crate::envelope::Content;
-use crate::error::{CallError, Fault};
-use crate::id::{Kind, MessageId};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -289,7 +289,7 @@ impl World {
             match item {
                 ErasedInput::Delivered(delivered) => {
                     let run = delivered.batch.run().clone();
-                    let items = crate::codec::Items::new(&run).enumerate();
+                    let items = crate::base::codec::Items::new(&run).enumerate();
                     for (index, (at, body)) in items {
                         let id = MessageId { index: delivered.id.index + index as u32, ..delivered.id };
                         let body = run.slice(at..at + body.len());
@@ -319,7 +319,7 @@ impl World {
     }
 }
 
-fn cell(kind: Kind, subscriptions: Vec<crate::event::EventType>, wants_credit: bool, body: CellBody) -> SimCell {
+fn cell(kind: Kind, subscriptions: Vec<crate::base::event::EventType>, wants_credit: bool, body: CellBody) -> SimCell {
     SimCell {
         kind,
         body,

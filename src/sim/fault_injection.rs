@@ -7,9 +7,9 @@ use super::queue::SimEvent;
 use super::randomness::Source;
 use super::trace::SimTraceEvent;
 use super::world::{NodeIndex, World};
+use crate::base::id::Kind;
+use crate::base::time::Time;
 use crate::component::{EndReason, ErasedInput};
-use crate::id::Kind;
-use crate::time::Time;
 use std::time::Duration;
 
 /// Maximum time until a peer notices that the session to a crashed node is closed, in milliseconds.

@@ -124,6 +124,10 @@
 mod bandwidth;
 mod batch;
 pub mod check;
+#[cfg(not(feature = "lab"))]
+pub(crate) mod diagram;
+#[cfg(feature = "lab")]
+pub mod diagram;
 mod disk;
 mod driver;
 mod fault_injection;

@@ -5,14 +5,14 @@ use super::queue::SimEvent;
 use super::simulated_user::SimulatedUser;
 use super::stream::SimStreams;
 use super::wall_clock::WallClock;
+use crate::base::error::{CallError, Fault};
+use crate::base::event::{AnyEvent, EventType};
+use crate::base::id::{Incarnation, Kind, NodeId};
+use crate::base::time::Time;
 use crate::component::{
     AnyComponent, ComponentStack, Erased, ErasedInput, LoadSample, Members, PeerRole, ReplyTo, TimerId,
 };
-use crate::error::{CallError, Fault};
-use crate::event::{AnyEvent, EventType};
-use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol::link::Link;
-use crate::time::Time;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

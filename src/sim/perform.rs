@@ -6,15 +6,15 @@ use super::recorder::{EffectRecorder, RecordedEffect, item_bytes};
 use super::simulated_user::APP;
 use super::trace::SimTraceEvent;
 use super::world::World;
-use crate::codec::{BatchBuilder, put_item};
+use crate::base::codec::{BatchBuilder, put_item};
+use crate::base::envelope::Content;
+use crate::base::error::CallError;
+use crate::base::event::AnyEvent;
+use crate::base::id::Kind;
+use crate::base::time::Time;
 use crate::component::{
     AnyCall, DiskOp, EndReason, Erased, ErasedInput, Lane, ReplyTo, SENT_BYTES_MAX, SLACK, Target, To, Unsent,
 };
-use crate::envelope::Content;
-use crate::error::CallError;
-use crate::event::AnyEvent;
-use crate::id::Kind;
-use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
 

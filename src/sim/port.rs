@@ -2,10 +2,10 @@
 //!
 //! **Bound.** The queue holds what one event, or the test between two runs, has ordered.
 
+use crate::base::error::CallError;
+use crate::base::id::Kind;
+use crate::base::time::Time;
 use crate::component::{AnswerReceiver, AnswerSender, AnyCall, BoxedTask, ComponentStack, TaskLimit, answer_slot};
-use crate::error::CallError;
-use crate::id::Kind;
-use crate::time::Time;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Wake;

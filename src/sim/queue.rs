@@ -1,8 +1,8 @@
 //! The queue of scheduled events, ordered by virtual time.
 
+use crate::base::time::Time;
 use crate::component::{ErasedInput, ReplyTo, TimerId};
 use crate::protocol::link::FrameHeader;
-use crate::time::Time;
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

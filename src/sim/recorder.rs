@@ -1,13 +1,13 @@
 //! The simulator's outbox. Stores effects in a list that a crash can cut anywhere, and their bytes in a reused buffer.
 
-use crate::codec::put_varint;
+use crate::base::codec::put_varint;
+use crate::base::event::AnyEvent;
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
 use crate::component::{
     AnyCall, DeliveredBatch, DiskOp, Erased, Lane, Outbox, Progress, ReplyTo, StreamId, StreamOp, Target, TimerId, To,
     Token,
 };
-use crate::event::AnyEvent;
-use crate::id::{Incarnation, Kind};
-use crate::time::Time;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -187,7 +187,8 @@ fn draw(run: &RunResult, which: &str, command: &str) -> Result<(), String> {
     let mut trace = run.trace.with_notes(which);
     trace.header.command = Some(format!("{which} {command}"));
     trace.header.violation = run.result.as_ref().err().map(ToString::to_string);
-    std::fs::write(&file, crate::trace::Replay::of(&trace).html()).map_err(|error| format!("{DIAGRAM}={file}: {error}"))
+    std::fs::write(&file, super::diagram::Replay::of(&trace).html())
+        .map_err(|error| format!("{DIAGRAM}={file}: {error}"))
 }
 
 fn variable(name: &str) -> Result<Option<String>, String> {

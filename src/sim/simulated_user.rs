@@ -1,8 +1,8 @@
 //! The simulated user: broadcasts messages and records deliveries, if a stack has no component `app`.
 
-use crate::codec::BatchBuilder;
+use crate::base::codec::BatchBuilder;
+use crate::base::id::Kind;
 use crate::component::{ErasedInput, Progress, Target};
-use crate::id::Kind;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

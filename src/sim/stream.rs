@@ -5,8 +5,8 @@ use super::disk::SimFileRead;
 use super::queue::SimEvent;
 use super::randomness::Source;
 use super::world::World;
+use crate::base::id::{Incarnation, Kind, NodeId};
 use crate::component::{ErasedInput, StreamId, StreamInput, StreamOp};
-use crate::id::{Incarnation, Kind, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) enum StreamPeer {
 pub(super) struct SimStreamEnd {
     pub(super) far: StreamPeer,
     /// Arrival time of the last input scheduled for this side. Keeps the inputs in order.
-    pub(super) arrives_at: crate::time::Time,
+    pub(super) arrives_at: crate::base::time::Time,
 }
 
 /// The streams of one incarnation.

@@ -1,9 +1,9 @@
 //! The futures of a world: its tasks, and the calls and sleeps that they wait for.
 
 use super::port::{Order, Orders, Port, TaskWaker};
+use crate::base::error::CallError;
+use crate::base::time::Time;
 use crate::component::{AnswerSender, BoxedTask, CallResult, ComponentStack};
-use crate::error::CallError;
-use crate::time::Time;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Waker};

@@ -1,11 +1,11 @@
 //! The in-memory trace of a world, which is the only input of the checkers.
 
+use crate::base::error::CallError;
+use crate::base::event::AnyEvent;
+use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
+use crate::base::time::Time;
+use crate::base::trace::FrameId;
 use crate::component::{AnyCall, EndReason, Progress, Target, To};
-use crate::error::CallError;
-use crate::event::AnyEvent;
-use crate::id::{Incarnation, Kind, MessageId, NodeId};
-use crate::time::Time;
-use crate::trace::FrameId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};

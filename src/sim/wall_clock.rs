@@ -1,6 +1,6 @@
 //! The wall clocks of simulated machines. They show the virtual time, which begins in 1970, until they are set.
 
-use crate::time::Time;
+use crate::base::time::Time;
 
 /// The error of a machine's wall clock. It survives restarts.
 #[derive(Clone, Copy, Default)]

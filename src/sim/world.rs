@@ -9,18 +9,18 @@ use super::recorder::EffectRecorder;
 use super::simulated_user::APP;
 use super::tasks::Tasks;
 use super::trace::{SimTrace, SimTraceEvent};
-use crate::codec::BatchBuilder;
+use crate::base::codec::BatchBuilder;
+use crate::base::envelope::Content;
+use crate::base::error::{CallError, Fault};
+use crate::base::event::Event;
+use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
+use crate::base::time::Time;
 use crate::component::call::outcome;
 use crate::component::{
     AnyCall, Call, ComponentStack, Erased, ErasedInput, Inspection, LoadSample, Progress, ReplyTo, SLACK, Target,
     Token, description,
 };
-use crate::envelope::Content;
-use crate::error::{CallError, Fault};
-use crate::event::Event;
-use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::link;
-use crate::time::Time;
 use bytes::Bytes;
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Recorded meshes of real processes: `--trace`, `check`, `trace`.
 
 use crate::mesh_run::MeshRun;
-use nodewright::trace::{Trace, TraceEvent, TraceRecord};
+use nodewright::base::trace::{Trace, TraceEvent, TraceRecord};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

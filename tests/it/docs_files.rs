@@ -2,10 +2,10 @@
 
 use crate::cli_docs::{DEADLINE, Directory, command, json, refused};
 use nodewright::documents::DocumentChanges;
-use nodewright::http::HttpClient;
 use nodewright::node::{Node, Running};
 use nodewright::service::documents::DOCUMENT_BYTES_MAX;
 use nodewright::service::documents::query::DEPTH_MAX;
+use nodewright::web::HttpClient;
 use proptest::collection::{hash_map, vec};
 use proptest::prelude::*;
 use serde_json::{Map, Value, json as value};

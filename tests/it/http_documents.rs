@@ -1,8 +1,8 @@
 //! The document store behind REST, on one node with its real store.
 
-use nodewright::http::client::HttpClientRequest;
-use nodewright::http::{HttpClient, Problem};
 use nodewright::node::{Http, Node, Running};
+use nodewright::web::client::HttpClientRequest;
+use nodewright::web::{HttpClient, Problem};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,9 +1,9 @@
 //! The largest documents pass the server, the client and watches.
 
 use crate::http_documents::Served;
-use nodewright::http::client::HttpClientRequest;
-use nodewright::http::{HttpClient, HttpLimits, HttpOptions, HttpServer};
 use nodewright::service::documents::DOCUMENT_BYTES_MAX;
+use nodewright::web::client::HttpClientRequest;
+use nodewright::web::{HttpClient, HttpLimits, HttpOptions, HttpServer};
 use serde_json::json;
 use std::net::TcpListener;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Checks that the requests and responses of a real store match the OpenAPI schemas.
 
 use crate::http_documents::Served;
-use nodewright::http::client::HttpClientRequest;
+use nodewright::web::client::HttpClientRequest;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

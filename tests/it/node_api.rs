@@ -10,8 +10,8 @@ use nodewright::node::{
 use nodewright::protocol::delivery::Delivery;
 use nodewright::protocol::membership::View;
 use nodewright::runtime::NodeRestarted;
+use nodewright::runtime::transport::keys::{ClusterSecret, KeyPair};
 use nodewright::sim::World;
-use nodewright::transport::keys::{ClusterSecret, KeyPair};
 use serde::{Deserialize, Serialize};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;

@@ -5,7 +5,7 @@ use crate::node_api::{Mesh, collect, texts};
 use crate::wait::eventually;
 use nodewright::node::{MessageType, Node, StartError, start_together};
 use nodewright::protocol::delivery::Delivery;
-use nodewright::transport::keys::{ClusterSecret, KeyPair};
+use nodewright::runtime::transport::keys::{ClusterSecret, KeyPair};
 use std::path::PathBuf;
 use std::sync::mpsc::channel;
 

@@ -6,7 +6,7 @@ use nodewright::component::{Context, Input, NetComponent};
 use nodewright::error::{Effect, Fault};
 use nodewright::machine::{Applied, StateMachine};
 use nodewright::overview::{Health, MayStop, Overview, Proof};
-use nodewright::service::overview::{ReadOverview, ReadOwnFailure};
+use nodewright::protocol::overview::{ReadOverview, ReadOwnFailure};
 use nodewright::sim::{NodeIndex, World};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;

@@ -202,7 +202,7 @@ fn the_metrics_count_the_refusals_and_are_never_refused_themselves() {
 #[test]
 fn the_metrics_of_both_ports_need_the_token() {
     const TOKEN: &str = "a-token-for-tests-only";
-    let token = Some(nodewright::http::BearerToken::new(TOKEN).expect("a token"));
+    let token = Some(nodewright::web::BearerToken::new(TOKEN).expect("a token"));
     let options = GatewayOptions { nodes: vec![node(Way::Well)], token, ..GatewayOptions::default() };
     let port = || TcpListener::bind("127.0.0.1:0").expect("a port");
     let gateway = Gateway::start(port(), options.clone()).expect("starts");

@@ -45,7 +45,7 @@ impl NetComponent for Naive {
                 (cx.me(), from, self.batches, batch)
             }
             Input::Message { from, head, body } => {
-                let Some(batch) = nodewright::codec::Batch::checked(body, head.count) else { return Ok(()) };
+                let Some(batch) = nodewright::base::codec::Batch::checked(body, head.count) else { return Ok(()) };
                 (from, head.channel, head.number, batch)
             }
             _ => return Ok(()),

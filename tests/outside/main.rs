@@ -11,9 +11,9 @@ macro_rules! invariant {
     ($($unused:tt)*) => {};
 }
 
-#[path = "../../src/actor/mod.rs"]
+#[path = "../../src/service/actor/mod.rs"]
 mod actor;
-#[path = "../../src/topic/mod.rs"]
+#[path = "../../src/service/topic/mod.rs"]
 mod topic;
 
 fn main() {}

@@ -5,11 +5,11 @@ mod store;
 use super::CliError;
 use super::cluster_args::{ClusterArgs, connect, unanswered};
 use super::terminal::Terminal;
-use crate::actor::{ParkedMessage, SERVICE_TIMEOUT, ServiceAnswer, ServiceRequest, service_name};
-use crate::encoding::cbor_to_json;
-use crate::error::{CallError, Effect};
+use crate::base::encoding::cbor_to_json;
+use crate::base::error::{CallError, Effect};
+use crate::base::words::counted;
 use crate::node::NodeClient;
-use crate::words::counted;
+use crate::service::actor::{ParkedMessage, SERVICE_TIMEOUT, ServiceAnswer, ServiceRequest, service_name};
 use serde_json::{Value, json};
 
 /// List, read and delete durable actors; manage their parked messages and their database

@@ -3,8 +3,8 @@
 use super::super::CliError;
 use super::super::values::duration;
 use super::{Remote, Target, unreadable};
-use crate::actor::{ServiceAnswer, ServiceRequest, StatesHome, StoreOrder, StoreStatus};
-use crate::words::counted;
+use crate::base::words::counted;
+use crate::service::actor::{ServiceAnswer, ServiceRequest, StatesHome, StoreOrder, StoreStatus};
 use serde_json::json;
 use std::time::Duration;
 

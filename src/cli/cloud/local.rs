@@ -7,10 +7,10 @@ use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, await_cluster
 use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
 use crate::node::NodeClient;
 use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
+use crate::runtime::transport::client::ClientLink;
+use crate::runtime::transport::keys::ClusterSecret;
+use crate::runtime::transport::{Security, private};
 use crate::service::sharing::invitation::Invitation;
-use crate::transport::client::ClientLink;
-use crate::transport::keys::ClusterSecret;
-use crate::transport::{Security, private};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use socket2::Socket;

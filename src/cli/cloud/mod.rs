@@ -10,7 +10,7 @@ use super::origins::OriginArgs;
 use super::serving::{ReadyMessage, Server, ServerArgs, listens, stop_requests};
 use super::terminal::Terminal;
 use super::values::duration;
-use crate::error::{CallError, Effect};
+use crate::base::error::{CallError, Effect};
 use crate::node::sharing::Sharing;
 use crate::node::{Cloud, Documents, NodeClient, Steganography};
 use crate::service::sharing::error::SharingError;

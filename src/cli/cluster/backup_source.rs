@@ -3,7 +3,7 @@
 use super::remote::Remote;
 use crate::cli::CliError;
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, OpenImage};
-use crate::transport::Security;
+use crate::runtime::transport::Security;
 use bytes::Bytes;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 

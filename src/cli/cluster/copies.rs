@@ -1,10 +1,10 @@
 //! Decides whether a member has the copies that it should store.
 
 use super::remote::Remote;
+use crate::base::words::counted;
 use crate::cli::CliError;
 use crate::node::ClusterMember;
 use crate::node::cluster::messages::{ClusterRequest, OwnCopies};
-use crate::words::counted;
 use std::time::{Duration, Instant};
 
 /// Time after which a repair or a rebalance counts as stuck, if nothing moves.

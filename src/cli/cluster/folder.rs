@@ -1,20 +1,20 @@
 //! Runs the directory of a stopped node in this process, as a cluster of one.
 
+use crate::base::error::CallError;
 use crate::cli::CliError;
 use crate::cli::new_group::new_group;
 use crate::cli::store_folder::Layout;
-use crate::error::CallError;
 use crate::node::{Node, Running, StartError, has_group};
 use crate::protocol::own_machines::{self, MachineHost};
 use crate::protocol::replicated_log::{
     self as log, Consistency, GroupFounded, GroupSource, NewGroup, ReadOutcome, StateMachine, Visit,
 };
 use crate::ring_client::Client;
+use crate::runtime::transport::Security;
+use crate::runtime::transport::client::ClientLink;
+use crate::runtime::transport::keys::ClusterSecret;
 use crate::service::ring::chunk_store;
 use crate::service::ring::old_data::adoption::FIRST_LOG;
-use crate::transport::Security;
-use crate::transport::client::ClientLink;
-use crate::transport::keys::ClusterSecret;
 use std::path::Path;
 use std::time::Duration;
 

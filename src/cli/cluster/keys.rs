@@ -1,14 +1,14 @@
 //! The command `keys`.
 
 use super::remote::Remote;
-use crate::access_key::{AccessKey, Right, check_name};
+use crate::base::access_key::{AccessKey, Right, check_name};
 use crate::cli::CliError;
 use crate::cli::cluster_args::ClusterArgs;
 use crate::cli::output_file::{Destination, unwritten};
 use crate::cli::terminal::Terminal;
 use crate::node::cluster::messages::ClusterRequest;
 use crate::protocol::access_keys::KeyChange;
-use crate::transport::{keys, private};
+use crate::runtime::transport::{keys, private};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -161,7 +161,7 @@ fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> 
 /// `name` is taken, a number follows it.
 #[cfg(feature = "s3")]
 pub(in crate::cli) fn add_own_key(
-    nodes: &(Vec<String>, crate::transport::Security),
+    nodes: &(Vec<String>, crate::runtime::transport::Security),
     name: &str,
     prefix: &str,
     file: &Path,

@@ -2,6 +2,7 @@
 
 use super::copies::{STUCK_AFTER, await_copies, own_copies};
 use super::remote::Remote;
+use crate::base::words::{self, counted};
 use crate::cli::CliError;
 use crate::cli::cluster_args::{ClusterArgs, each_node};
 use crate::cli::terminal::Terminal;
@@ -10,7 +11,6 @@ use crate::node::ClusterMember;
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest};
 use crate::node::cluster::{Removal, named};
 use crate::protocol::replicated_log::VOTERS_MAX;
-use crate::words::{self, counted};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::io::IsTerminal;

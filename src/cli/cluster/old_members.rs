@@ -1,12 +1,12 @@
 //! Asks the other members of a stopped node's cluster whether that cluster still works.
 
 use super::remote::Remote;
+use crate::base::words::list;
 use crate::cli::CliError;
 use crate::cli::cluster_args::security_of;
 use crate::protocol::replicated_log::{DISABLED, GroupFounded, VOTERS_MAX};
-use crate::transport::client::ClientLink;
-use crate::transport::{PeerAddr, Security, last_addresses};
-use crate::words::list;
+use crate::runtime::transport::client::ClientLink;
+use crate::runtime::transport::{PeerAddr, Security, last_addresses};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;

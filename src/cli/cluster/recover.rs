@@ -2,17 +2,17 @@
 
 use super::folder::{OUTPUTS_LOST, OpenFolder, TIMEOUT, folder_failed};
 use super::old_members::OldMembers;
+use crate::base::error::CallError;
+use crate::base::words::{ago, counted, list};
 use crate::cli::CliError;
 use crate::cli::new_group::new_group;
 use crate::cli::terminal::Terminal;
-use crate::error::CallError;
 use crate::node::{MEMBERS, Running};
 use crate::protocol::replicated_log::{self as log, Consistency, GroupFounded, GroupSource};
+use crate::runtime::transport::LAST_ADDRESSES;
 use crate::service::ring::catalog::{self, Answer, Query};
 use crate::service::ring::chunk_store::{self, Inventory};
 use crate::service::ring::ids::PartId;
-use crate::transport::LAST_ADDRESSES;
-use crate::words::{ago, counted, list};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -118,7 +118,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
 /// Keeps the segments and snapshots of the log in `from`, because the new cluster removes them.
 fn keep_files(from: &Path, to: &Path) -> std::io::Result<()> {
     for folder in ["log", log::SNAPSHOTS].into_iter().filter(|folder| from.join(folder).is_dir()) {
-        crate::transport::private::create_dir_all(&to.join(folder))?;
+        crate::runtime::transport::private::create_dir_all(&to.join(folder))?;
         for file in fs::read_dir(from.join(folder))? {
             let (file, kept) = file.map(|file| (file.path(), to.join(folder).join(file.file_name())))?;
             // A link needs no room, and does not read a bad sector.

@@ -1,13 +1,13 @@
 //! Sends requests to the cluster service of one node.
 
+use crate::base::error::{CallError, Effect};
 use crate::cli::CliError;
 use crate::cli::cluster_args::{each_node, unanswered};
-use crate::error::{CallError, Effect};
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, SERVICE, encoded};
 use crate::node::{ClusterMember, NodeClient};
+use crate::protocol::overview::Overview;
 use crate::protocol::request::service_name;
-use crate::service::overview::Overview;
-use crate::transport::Security;
+use crate::runtime::transport::Security;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
@@ -99,7 +99,7 @@ impl Remote {
 
     #[cfg(feature = "actors")]
     fn pause_of(&mut self, actor: &str) -> Option<Duration> {
-        use crate::actor::{ServiceAnswer, ServiceRequest, StoreOrder, service_name};
+        use crate::service::actor::{ServiceAnswer, ServiceRequest, StoreOrder, service_name};
         let answer = self.0.send_data(&encoded(&ServiceRequest::Store(StoreOrder::Look)), &service_name(actor)).ok()?;
         if let ServiceAnswer::Store(it) = postcard::from_bytes(&answer).ok()? { Some(it.paused_for) } else { None }
     }

@@ -2,13 +2,14 @@
 
 use super::archive::{self, Reader, Verified, progress_bar};
 use super::folder::{OpenFolder, TIMEOUT, folder_failed};
-use crate::access_key::AccessKey;
+use crate::base::access_key::AccessKey;
+use crate::base::error::CallError;
+use crate::base::id::NodeId;
+use crate::base::words::{ago, counted, size};
 use crate::cli::CliError;
 use crate::cli::input_file::InputFile;
 use crate::cli::new_group::new_group;
 use crate::cli::terminal::Terminal;
-use crate::error::CallError;
-use crate::id::NodeId;
 use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
 use crate::node::{Ring, Running};
 use crate::protocol::replicated_log::{self as log, Consistency, GroupSource, ImageHead};
@@ -16,7 +17,6 @@ use crate::protocol::replicated_map::{Transaction, TxnOutcome};
 use crate::ring_client::PushOptions;
 use crate::runtime::UNFINISHED_RESTORE;
 use crate::service::ring::catalog::{self, Answer, Command, Query};
-use crate::words::{ago, counted, size};
 use serde_json::json;
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -203,7 +203,7 @@ fn write_log(reader: &mut Reader, image: &ImageHead, dir: &Path, node: NodeId) -
     let mut snapshot = File::create(log.join(image.file()))?;
     io::copy(&mut reader.state(), &mut snapshot)?;
     snapshot.sync_all()?;
-    let random = crate::transport::keys::random().map_err(io::Error::other)?;
+    let random = crate::runtime::transport::keys::random().map_err(io::Error::other)?;
     let replica = random.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)).max(1);
     for (name, bytes) in image.other_files(node, replica) {
         let mut file = File::create(log.join(name))?;

@@ -4,7 +4,7 @@ use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::node::LogFiles;
 use crate::protocol::replicated_log::{ClusterFence, FENCE, FileFacts, NAME, WITNESS, vouch_for};
-use crate::transport::private;
+use crate::runtime::transport::private;
 use serde_json::json;
 use std::fs::File;
 use std::io::{Error, ErrorKind};

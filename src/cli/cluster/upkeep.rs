@@ -7,7 +7,7 @@ use crate::cli::terminal::Terminal;
 use crate::node::ClusterMember;
 use crate::node::cluster::messages::ClusterRequest;
 use crate::node::cluster::named;
-use crate::transport::Security;
+use crate::runtime::transport::Security;
 use serde_json::json;
 use std::time::Duration;
 

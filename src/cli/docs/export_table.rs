@@ -4,12 +4,12 @@ use super::differences::{for_each_difference, has_fields, shortened};
 use super::format::{COLUMNS_MAX, Format};
 use super::import::{read_plainly, steps};
 use super::transfer::{HeldLines, LineOutput};
+use crate::base::words::counted;
 use crate::cli::CliError;
 use crate::cli::escape::for_spreadsheet;
 use crate::service::documents::Document;
 use crate::service::documents::query::text::members;
 use crate::service::documents::query::{ID, Path};
-use crate::words::counted;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The names that lead to a value.

@@ -2,12 +2,12 @@
 
 use super::key;
 use super::target::StoreArgs;
+use crate::base::error::Effect;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::error::Effect;
-use crate::http::Problem;
-use crate::http::client::{HttpClientRequest, segment};
 use crate::protocol::replicated_log::IdempotencyKey;
+use crate::web::Problem;
+use crate::web::client::{HttpClientRequest, segment};
 use serde_json::Value;
 
 /// Show a node and its view of the group

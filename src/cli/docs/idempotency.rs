@@ -1,9 +1,9 @@
 //! The options that repeat a write. Once the cluster has forgotten the key, a repetition would be a second write.
 
 use super::key;
-use crate::error::Effect;
-use crate::http::Problem;
+use crate::base::error::Effect;
 use crate::protocol::replicated_log::{IdempotencyKey, KEYED_TIMEOUT_MAX};
+use crate::web::Problem;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 

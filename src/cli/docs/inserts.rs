@@ -4,9 +4,9 @@ use super::batch::ImportBatch;
 use super::failed_after_part;
 use super::routes::of;
 use crate::cli::CliError;
-use crate::http::Problem;
-use crate::http::client::{HttpClient, HttpClientRequest};
 use crate::service::documents::Document;
+use crate::web::Problem;
+use crate::web::client::{HttpClient, HttpClientRequest};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

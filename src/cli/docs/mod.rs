@@ -54,12 +54,12 @@ mod write_many;
 
 use super::terminal::Terminal;
 use super::{CliError, INTERRUPTED};
-use crate::error::Effect;
-use crate::http::Problem;
+use crate::base::error::Effect;
+use crate::base::text::Decoder;
 use crate::protocol::replicated_log::IdempotencyKey;
 use crate::service::documents::compact::compact_request;
 use crate::service::documents::json;
-use crate::text::Decoder;
+use crate::web::Problem;
 use clap::Subcommand;
 use serde_json::{Value, json};
 use std::io::Read;

@@ -1,6 +1,7 @@
 //! Finds the store that a command uses.
 
 use super::failed;
+use crate::base::error::Effect;
 use crate::cli::CliError;
 use crate::cli::new_group::new_group;
 use crate::cli::progress::styled_bar;
@@ -10,12 +11,11 @@ use crate::cli::store_folder::{FolderClaim, Layout, await_cluster, check_address
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::values::duration;
-use crate::error::Effect;
-use crate::http::{BearerToken, HttpClient, Problem, client};
 use crate::node::{Node, Running};
 use crate::protocol::replicated_log::{GroupFounded, GroupSource, LogLeader, LogLoading, NewGroup, ReplicaStatus};
-use crate::tls::Endpoint;
-use crate::transport::private;
+use crate::runtime::transport::private;
+use crate::web::tls::Endpoint;
+use crate::web::{BearerToken, HttpClient, Problem, client};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -273,7 +273,7 @@ impl StoreArgs {
             .and_then(|node| node.events::<GroupFounded>().next_timeout(Duration::ZERO))
             && !founded.others.is_empty()
         {
-            let others = crate::words::list(&founded.others, "and");
+            let others = crate::base::words::list(&founded.others, "and");
             terminal.note(&format!("This is one member's copy. Newer writes may be only on {others}."));
         }
         target.embedded.iter().filter(|_| !only_reads).try_for_each(|node| no_documents::check_log(node, dir))?;

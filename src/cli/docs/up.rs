@@ -8,7 +8,7 @@ use crate::cli::serving::folder_access::{provide_secret, provide_token};
 use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, check_stopped};
 use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
-use crate::http::{BearerToken, HttpClient};
+use crate::web::{BearerToken, HttpClient};
 use serde_json::json;
 use socket2::Socket;
 use std::io;

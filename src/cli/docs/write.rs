@@ -11,12 +11,12 @@ use super::{compact_json, failed, failed_after_part, read_argument, read_json};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
-use crate::http::Problem;
-use crate::http::client::{HttpClientRequest, HttpResponse, new_key, segment};
 use crate::protocol::replicated_log::NumberedKeys;
 use crate::service::documents::query::text::elements;
 use crate::service::documents::query::{check_spelling, path::split_list};
 use crate::service::documents::{Document, DocumentError};
+use crate::web::Problem;
+use crate::web::client::{HttpClientRequest, HttpResponse, new_key, segment};
 use serde_json::{Value, json};
 use std::time::Duration;
 

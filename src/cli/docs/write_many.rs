@@ -4,15 +4,15 @@ use super::dry_run::DryRun;
 use super::idempotency::{IdempotencyArgs, KeyUntil, with_key_until};
 use super::target::{StoreArgs, StoreTarget};
 use super::{failed, status_after_part, status_of, with_batches_hint};
+use crate::base::error::Effect;
+use crate::base::words::counted;
 use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
-use crate::error::Effect;
-use crate::http::Problem;
-use crate::http::client::{HttpClientRequest, new_key};
 use crate::protocol::replicated_log::IdempotencyKey;
 use crate::service::documents::next_batch_key;
-use crate::words::counted;
+use crate::web::Problem;
+use crate::web::client::{HttpClientRequest, new_key};
 use serde_json::{Value, json};
 
 /// The exit status of a rejected request.

@@ -3,15 +3,15 @@
 use super::children::{Children, MeshInput, NodeCommand};
 use super::plan::{FaultAction, MeshPlan};
 use super::tracing::Tracing;
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::trace;
 use crate::cli::CliError;
 use crate::cli::records::PeerState;
 use crate::cli::report::{NodeReport, ReportEvent, seconds};
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::verdict::{Finding, NodeTotals, Verdict, judge, load};
-use crate::id::{Incarnation, NodeId};
 use crate::runtime::stop_signals::on_stop_signal;
-use crate::trace;
-use crate::transport::keys::ClusterSecret;
+use crate::runtime::transport::keys::ClusterSecret;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::io;

@@ -1,9 +1,9 @@
 //! Tracing of a run. Each node records its own trace, and this process records the injected faults. All traces are
 //! merged at the end.
 
+use crate::base::id::Incarnation;
+use crate::base::trace::{TimeBase, Trace, TraceEnd, TraceEvent, TraceHeader, TraceRecord};
 use crate::cli::{CliError, traces};
-use crate::id::Incarnation;
-use crate::trace::{TimeBase, Trace, TraceEnd, TraceEvent, TraceHeader, TraceRecord};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,9 +1,9 @@
 //! Records, counts and reports the events of a node. Shared by the callbacks, the broadcaster and the main loop.
 
+use crate::base::id::Incarnation;
 use crate::cli::payload;
 use crate::cli::records::{self, DeliveryRecord, HistoryRecord, HistoryWriter, PeerState, header};
 use crate::cli::report::ReportEvent;
-use crate::id::Incarnation;
 use crate::node::{Message, MessageType};
 use crate::protocol::delivery::Delivery;
 use std::path::PathBuf;

@@ -15,7 +15,7 @@ mod writer;
 pub use reader::{HistoryEnd, read};
 pub use writer::{FLUSH_EVERY, FLUSH_EVERY_IDLE, HistoryWriter};
 
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use crate::protocol::delivery::Delivery;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};

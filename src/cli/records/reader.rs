@@ -91,8 +91,8 @@ fn fill(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
 mod tests {
     use super::super::writer::frame;
     use super::*;
+    use crate::base::id::{Incarnation, NodeId};
     use crate::cli::records::{DeliveryRecord, HistoryWriter, file_of, header};
-    use crate::id::{Incarnation, NodeId};
     use crate::protocol::delivery::Delivery;
 
     fn all(bytes: &[u8]) -> (Vec<HistoryRecord>, Result<HistoryEnd, HistoryError>) {

@@ -249,7 +249,7 @@ pub(super) fn stat(args: &StatArgs, terminal: &Terminal) -> Result<(), CliError>
             "copies": copies, "mtime_ms": mtime_ms, "deleted": deleted }));
     } else {
         let state = if deleted { ", deleted" } else { "" };
-        let noun = crate::words::form(copies as usize, "copy", "copies");
+        let noun = crate::base::words::form(copies as usize, "copy", "copies");
         terminal.line(&format!("{name}: {size} bytes, version {version}{state}, {parts} parts in {copies} {noun}"));
         terminal.line(&format!("blake3 {root}"));
     }

@@ -2,12 +2,12 @@
 
 use super::target::RingTarget;
 use super::transfer::{CopyCounts, progress};
+use crate::base::words::{counted, number, size};
 use crate::cli::CliError;
 use crate::cli::several::Outcomes;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::client_replies::FileStat;
 use crate::service::ring::text::reply::{ErrorCode, error_with_code};
-use crate::words::{counted, number, size};
 use indicatif::ProgressBar;
 use serde_json::Value;
 use std::borrow::Cow;

@@ -1,10 +1,10 @@
 //! `nodewright ring rebalance`: moves files to nodes that joined later.
 
 use super::target::{RingArgs, RingTarget};
+use crate::base::words::counted;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::service::ring::text::{RebalanceRate, RingRequest};
-use crate::words::counted;
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use serde_json::json;
 use std::time::Duration;

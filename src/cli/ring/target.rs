@@ -1,5 +1,6 @@
 //! Makes the client of a command, and turns its errors into exit statuses.
 
+use crate::base::error::Effect;
 use crate::cli::CliError;
 use crate::cli::serving::folder_access::ServerAccess;
 use crate::cli::store_folder::{await_cluster, await_start, check_addresses, is_claimed};
@@ -8,13 +9,12 @@ use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
 use crate::cli::values::duration;
-use crate::error::Effect;
 use crate::ring_client::{Client, prefix_of};
+use crate::runtime::transport::private;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::OK;
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
-use crate::transport::private;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::net::TcpStream;

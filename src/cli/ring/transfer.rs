@@ -2,6 +2,7 @@
 
 use super::part_copy::PartCopy;
 use super::target::RingTarget;
+use crate::base::words::{counted, form};
 use crate::cli::progress::styled_bar;
 use crate::cli::scratch_file;
 use crate::cli::{free_name, output_file};
@@ -11,7 +12,6 @@ use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{FileStat, PushReceipt};
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
-use crate::words::{counted, form};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -382,7 +382,7 @@ impl RingProcesses<'_> {
     /// Returns whether every running node of the ring answers, and sees all these nodes as alive.
     fn is_ready(&mut self, nodes: &Supervisor) -> bool {
         let token =
-            self.args.token_file.as_ref().and_then(|path| std::fs::read(path).and_then(crate::text::decode).ok());
+            self.args.token_file.as_ref().and_then(|path| std::fs::read(path).and_then(crate::base::text::decode).ok());
         let running: Vec<_> = (0..self.members.len()).filter(|number| nodes.is_running(*number)).collect();
         for &number in &running {
             let member = &self.members[number];

@@ -1,6 +1,7 @@
 //! `nodewright ring uploads`: lists and aborts the unfinished uploads of S3 clients.
 
 use super::target::{RingArgs, RingTarget};
+use crate::base::words;
 use crate::cli::CliError;
 use crate::cli::several::Outcomes;
 use crate::cli::terminal::{Colour, Terminal};
@@ -9,7 +10,6 @@ use crate::service::ring::catalog::UploadRow;
 use crate::service::ring::ids::PushId;
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::json::{JsonRequest, end_of, rows_of};
-use crate::words;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -5,8 +5,8 @@
 
 use crate::cli::CliError;
 use crate::node::credentials::{self, SECRET_FILE, TOKEN_FILE};
-use crate::transport::keys::{ClusterSecret, KeyError};
-use crate::transport::private;
+use crate::runtime::transport::keys::{ClusterSecret, KeyError};
+use crate::runtime::transport::private;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, TryLockError};
 use std::io;

@@ -2,7 +2,7 @@
 
 use crate::node::Running;
 use crate::protocol::replicated_log::ReadOutcome;
-use crate::transport::private;
+use crate::runtime::transport::private;
 use std::path::Path;
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ pub(in crate::cli) fn check(dir: &Path) -> Result<(), crate::cli::CliError> {
 /// Refuses the folder of `node` if its log has data of others, but has never had documents. Programs leave no mark.
 #[cfg(feature = "http")]
 pub(in crate::cli) fn check_log(node: &Running, dir: &Path) -> Result<(), crate::cli::CliError> {
-    use crate::id::Kind;
+    use crate::base::id::Kind;
     use crate::protocol::replicated_log::{self, ReadChannels};
     use crate::protocol::{access_keys, own_machines};
     /// Time limit for loading the log.

@@ -7,7 +7,7 @@ use crate::cli::terminal::Terminal;
 use crate::node::credentials::TOKEN_FILE;
 use crate::node::{Config, Running};
 use crate::runtime::stop_signals::{note_arrivals, on_stop_signal};
-use crate::transport::PeerAddr;
+use crate::runtime::transport::PeerAddr;
 use serde_json::{Map, Value, json};
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -5,10 +5,10 @@ mod tables;
 use super::CliError;
 use super::cluster_args::{ClusterArgs, connect, unanswered};
 use super::terminal::Terminal;
-use crate::error::CallError;
+use crate::base::error::CallError;
 use crate::node::NodeClient;
-use crate::service::overview::{Health, NodeGauges, Overview, Situation};
-use crate::transport::Security;
+use crate::protocol::overview::{Health, NodeGauges, Overview, Situation};
+use crate::runtime::transport::Security;
 use serde_json::json;
 
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Formats an overview as text.
 
+use crate::base::words::{ago, counted, duration, list, number, sentences, size};
 use crate::cli::terminal::{Colour, Terminal};
-use crate::service::overview::{FileCopies, GaugeTable, Health, NodeGauges, NodeOverview, Overview};
-use crate::words::{ago, counted, duration, list, number, sentences, size};
+use crate::protocol::overview::{FileCopies, GaugeTable, Health, NodeGauges, NodeOverview, Overview};
 
 const EVENTS_SHOWN: usize = 6;
 

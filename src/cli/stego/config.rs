@@ -151,7 +151,7 @@ impl RequestSettings {
 
 fn read<T: DeserializeOwned>(path: &Path) -> Result<T, CliError> {
     let name = path.display();
-    let text = std::fs::read(path).and_then(crate::text::decode);
+    let text = std::fs::read(path).and_then(crate::base::text::decode);
     let text = text.map_err(|error| CliError::usage(format!("{name}: {error}")))?;
     toml::from_str(&text).map_err(|error| CliError::usage(format!("{name}: {error}")))
 }

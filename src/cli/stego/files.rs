@@ -89,7 +89,7 @@ fn images_in(folder: &Path, wanted: Wanted, terminal: &Terminal) -> Result<Vec<P
     for (reason, mut names) in left_out {
         let further = names.split_off(names.len().min(LEFT_OUT_NAMES_MAX)).len();
         names.extend((further > 0).then(|| format!("{further} more")));
-        let names = crate::words::list(&names, "and");
+        let names = crate::base::words::list(&names, "and");
         terminal.note(&format!("{}: files are left out, because {reason}: {names}", folder.display()));
     }
     images.sort();

@@ -145,7 +145,7 @@ fn session(path: Option<&PathBuf>) -> Result<Option<PasswordSession>, CliError> 
     };
     let bytes = files::read(path)?;
     // A file that is no text is a key of random bytes.
-    let text = crate::text::decode(bytes.clone()).map_or_else(|_| bytes.clone(), String::into_bytes);
+    let text = crate::base::text::decode(bytes.clone()).map_or_else(|_| bytes.clone(), String::into_bytes);
     let mut session = PasswordSession::new(without_break(&text)).map_err(|error| refused(&error))?;
     // Version 0.1 took a byte order mark for a part of the password.
     session.also_open_with(without_break(&bytes));

@@ -1,7 +1,7 @@
 //! The report as a self-contained HTML page: cover, result and changed bits side by side.
 
+use crate::base::words::escape;
 use crate::service::stego::{Cover, Detection, Error, ImageLimits, ImageReport, Output, changed_bits};
-use crate::words::escape;
 use data_encoding::BASE64;
 
 const STYLE: &str = "\

@@ -93,7 +93,7 @@ struct SendPlan<'a> {
     servers: Vec<String>,
     schedule: Schedule,
     token: Option<String>,
-    roots: Option<crate::tls::TrustedRoots>,
+    roots: Option<crate::web::tls::TrustedRoots>,
     images: Vec<(String, Bytes)>,
     /// First request id. Based on the start time, so that two runs of a client use different ids.
     base: u64,

@@ -2,10 +2,10 @@
 
 use super::config::ServerFile;
 use super::files;
+use crate::base::id::NodeId;
 use crate::cli::CliError;
 use crate::cli::serving::{ReadyMessage, Server, ServerArgs, listens};
 use crate::cli::terminal::Terminal;
-use crate::id::NodeId;
 use crate::node::Guard;
 use crate::node::Steganography;
 use crate::service::stego::service::TaskDone;

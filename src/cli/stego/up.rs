@@ -9,7 +9,7 @@ use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
 use crate::cli::token::token;
 use crate::node::StegoClient;
-use crate::transport::private;
+use crate::runtime::transport::private;
 use serde_json::json;
 use socket2::Socket;
 use std::io;

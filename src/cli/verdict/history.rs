@@ -1,7 +1,7 @@
 //! Histories in memory. Incarnations are referenced by index, so that an event takes only eight bytes.
 
+use crate::base::id::{Incarnation, NodeId};
 use crate::cli::records::{self, DeliveryRecord, HistoryEnd, HistoryRecord, PeerState, ProcessSample};
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::delivery::Delivery;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

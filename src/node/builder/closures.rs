@@ -5,8 +5,8 @@ use super::super::message_body::MessageBody;
 use super::super::sender::NodeSender;
 use super::super::services::{CONCURRENCY_MAX, Responder, Schedule, TypedRequest};
 use super::Node;
+use crate::base::event::Event;
 use crate::component::{Factory, NetComponent, RequestedComponent};
-use crate::event::Event;
 use crate::protocol::delivery::Delivery;
 use std::sync::Arc;
 

@@ -4,8 +4,8 @@
 use super::super::part::{Assembly, Driver};
 use super::super::part::{Part, Tables};
 use super::Node;
-use crate::service::overview::Composition;
-use crate::settings::{Wrong, settings};
+use crate::base::settings::{Wrong, settings};
+use crate::protocol::overview::Composition;
 #[cfg(feature = "documents")]
 use crate::{
     component::Factory,

@@ -2,9 +2,9 @@
 
 use super::super::part::{Part, Tables};
 use super::Node;
+use crate::base::settings::{Setting, Wrong, settings};
 use crate::component::{Factory, RequestedComponent};
 use crate::protocol::election::{self, Election, ElectionMode, LeaderView, RankBy};
-use crate::settings::{Setting, Wrong, settings};
 use std::time::Duration;
 use toml::Value;
 

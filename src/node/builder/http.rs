@@ -1,8 +1,8 @@
 //! The HTTP server of the document store: its settings, and the call that adds it to a node.
 
 use super::Node;
-use crate::http::BearerToken;
-use crate::settings::{Setting, settings};
+use crate::base::settings::{Setting, settings};
+use crate::web::BearerToken;
 use std::path::PathBuf;
 use toml::Value;
 

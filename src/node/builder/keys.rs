@@ -3,8 +3,8 @@
 
 use super::Node;
 use super::limits::LIMITS;
+use crate::base::settings::{Key, Setting};
 use crate::protocol::delivery::Delivery;
-use crate::settings::{Key, Setting};
 use std::path::PathBuf;
 use std::time::Duration;
 use toml::Value;

@@ -1,8 +1,8 @@
 //! Limits and times of a node: each is declared once, with its default.
 
 use super::Node;
+use crate::base::settings::{Key, Wrong, key};
 use crate::protocol::membership;
-use crate::settings::{Key, Wrong, key};
 use std::time::Duration;
 
 /// Declares fields of [`Limits`], calls on [`Node`] with the same names, and keys of a configuration.

@@ -1,7 +1,7 @@
 //! Builder methods for addresses, security, peers and the node's directory.
 
 use super::{Node, Secret, name_fault};
-use crate::transport::keys::{ClusterSecret, PublicKey};
+use crate::runtime::transport::keys::{ClusterSecret, PublicKey};
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::str::FromStr;

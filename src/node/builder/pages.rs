@@ -1,7 +1,7 @@
 //! The node's web page: its settings, and the call that adds it to a node.
 
 use super::Node;
-use crate::settings::settings;
+use crate::base::settings::settings;
 use std::path::PathBuf;
 
 settings! {

@@ -1,7 +1,7 @@
 //! TLS for the node's web servers: its settings, and the call that adds it to a node.
 
 use super::Node;
-use crate::settings::settings;
+use crate::base::settings::settings;
 use std::path::PathBuf;
 
 settings! {
@@ -38,7 +38,7 @@ impl Node {
 
     /// Returns whether clients of other protocols use the node's own port.
     pub(in crate::node) fn has_port_clients(&self) -> bool {
-        let mut services = crate::service::overview::Composition::default();
+        let mut services = crate::protocol::overview::Composition::default();
         self.parts.iter().for_each(|part| part.add_sources(&mut services));
         services.files || services.tasks
     }

@@ -3,8 +3,8 @@
 use super::super::ring::{RingError, checked};
 use super::super::running::Running;
 use super::messages::{FileAnswer, FileRequest, LOCAL_TIMEOUT, OwnCopies, RingNode, encoded};
-use crate::error::CallError;
-use crate::id::NodeId;
+use crate::base::error::CallError;
+use crate::base::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::catalog::{self, Answer, Command, Query};
 use crate::service::ring::ids::PushId;

@@ -4,7 +4,7 @@
 
 use super::super::running::Running;
 use super::messages::OpenImage;
-use crate::error::CallError;
+use crate::base::error::CallError;
 use crate::protocol::replicated_log::Visit;
 use bytes::Bytes;
 use flume::{Receiver, RecvTimeoutError};

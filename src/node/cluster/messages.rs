@@ -1,6 +1,6 @@
 //! The requests of `nodewright cluster`, and their answers, in postcard. Variants are only appended.
 
-use crate::id::{Incarnation, NodeId};
+use crate::base::id::{Incarnation, NodeId};
 use crate::protocol::access_keys::KeyChange;
 use crate::protocol::replicated_log::ImageHead;
 use bytes::Bytes;
@@ -140,4 +140,4 @@ pub fn encoded(value: &impl Serialize) -> Vec<u8> {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(cluster_service: ClusterRequest, OpenImage, FileAnswer, super::ClusterMember, super::Removal, OwnCopies);
+crate::base::codec::pinned::pinned!(cluster_service: ClusterRequest, OpenImage, FileAnswer, super::ClusterMember, super::Removal, OwnCopies);

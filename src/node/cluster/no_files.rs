@@ -2,8 +2,8 @@
 
 use super::super::running::Running;
 use super::messages::{FileRequest, OwnCopies, RingNode};
-use crate::error::CallError;
-use crate::id::NodeId;
+use crate::base::error::CallError;
+use crate::base::id::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use super::super::builder::keys;
 use super::super::part::Tables;
 use super::super::{Node, Parts};
-use crate::settings::{Key, Section};
+use crate::base::settings::{Key, Section};
 use toml::Value;
 
 /// The name of a table and the name of a key. The table is empty for keys outside of tables.

@@ -5,8 +5,8 @@
 
 use super::super::StartError;
 use super::given::{Given, KeyName, KnownKey, Origin, known, path};
+use crate::base::settings::toml_value;
 use crate::component::WiringFault;
-use crate::settings::toml_value;
 use std::collections::BTreeMap;
 use toml::Value;
 

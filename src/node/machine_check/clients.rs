@@ -2,8 +2,8 @@
 
 use super::model::Value;
 use super::recording::{Recording, Step};
-use crate::encoding::from_described;
-use crate::error::{CallError, Effect};
+use crate::base::encoding::from_described;
+use crate::base::error::{CallError, Effect};
 use crate::protocol::own_machines::{Applied, StateMachine};
 use crate::protocol::replicated_log::Consistency;
 use crate::sim::{EventCounts, NodeIndex, World};

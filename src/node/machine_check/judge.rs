@@ -6,7 +6,7 @@
 use super::clients::{Note, Observed};
 use super::model::{Model, Replay};
 use super::recording::Step;
-use crate::error::Effect;
+use crate::base::error::Effect;
 use crate::protocol::own_machines::StateMachine;
 use crate::sim::check::Violation;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Checks that the moment of a migration does not matter.
 
 use super::model::{Value, copied};
-use crate::encoding::{from_described, from_whole};
+use crate::base::encoding::{from_described, from_whole};
 use crate::protocol::own_machines::{Applied, StateMachine, guarded};
 use crate::sim::check::Violation;
 use bytes::Bytes;

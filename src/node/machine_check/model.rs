@@ -1,7 +1,7 @@
 //! The user's machine without a cluster.
 
 use super::recording::Step;
-use crate::encoding::{from_described, to_whole};
+use crate::base::encoding::{from_described, to_whole};
 use crate::protocol::own_machines::{Applied, StateMachine, content_hash, guarded};
 use crate::sim::check::Violation;
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 //! The list shows what became of commands whose outcome no client has learnt, and which state a read has seen. So the
 //! judge needs no search for an order.
 
-use crate::encoding::{from_described, to_described};
+use crate::base::encoding::{from_described, to_described};
 use crate::protocol::own_machines::{Applied, StateMachine};
 use serde::{Deserialize, Serialize};
 use std::io;

@@ -11,7 +11,7 @@
 //! Version 0.3.0 ignores bytes after a value, and sends none. Its messages can stay in a replicated log, so the marker
 //! tells whether a hash is there.
 
-use crate::encoding::hash_positions;
+use crate::base::encoding::hash_positions;
 use serde::Serialize;
 
 /// Larger than any length, so that a value that ends in zeros has no valid marker.
@@ -54,7 +54,7 @@ fn split(body: &[u8]) -> Option<(&[u8], u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encoding::from_compact;
+    use crate::base::encoding::from_compact;
 
     #[test]
     fn version_0_3_0_reads_our_bytes_and_we_read_its_bytes() {

@@ -4,8 +4,8 @@
 //! ready only when it counts again: when it has its vote, and its copies of the ring's files.
 
 use super::host::disk_shortage;
+use crate::protocol::overview::{ReadOverview, ReadOwnFailure, Shortage, Situation};
 use crate::runtime::Handle;
-use crate::service::overview::{ReadOverview, ReadOwnFailure, Shortage, Situation};
 use std::time::Duration;
 
 const CHECK_THE_OTHERS: &str = "check that the other nodes run, and that all have the same secret and list of peers";
@@ -28,7 +28,7 @@ pub(in crate::node) fn obstacle(node: &Handle, timeout: Duration) -> Option<Stri
     let has_peers = overview.voters > 1 || own.iter().any(|it| !it.votes);
     if overview.verdict.situation == Situation::MajorityLost {
         Some(format!("it reaches no majority of the voters, so uniform broadcasts wait: {}", why_alone(node)))
-    } else if has_peers && others.iter().all(|it| it.health == crate::service::overview::Health::Down) {
+    } else if has_peers && others.iter().all(|it| it.health == crate::protocol::overview::Health::Down) {
         Some(format!("it reaches none of its peers: {}", why_alone(node)))
     } else {
         None
@@ -93,7 +93,10 @@ fn missing_seat(node: &Handle, timeout: Duration) -> Option<String> {
 
 /// Returns whether the replica of the node `me` is a voter, or a learner of a log that has no room for further voters.
 #[cfg(feature = "replicated_log")]
-pub(in crate::node) fn has_seat(log: &crate::protocol::replicated_log::ReplicaStatus, me: crate::id::NodeId) -> bool {
+pub(in crate::node) fn has_seat(
+    log: &crate::protocol::replicated_log::ReplicaStatus,
+    me: crate::base::id::NodeId,
+) -> bool {
     let learners = log.learners.iter().filter(|_| log.voters.len() >= crate::protocol::replicated_log::VOTERS_MAX);
     // Voters come first, so a new replica that learns beside its old one is not seated yet.
     log.voters.iter().chain(learners).find(|it| it.node == me).is_some_and(|it| it.replica == log.replica)
@@ -108,7 +111,7 @@ fn missing_copies(node: &Handle, timeout: Duration) -> Option<String> {
         Ok(status) if status.has_caught_up => None,
         Ok(status) if status.missing > 0 => Some(format!(
             "it still has to fetch {} from other nodes: wait, and stop no other node. If one is down, start or remove it",
-            crate::words::counted(status.missing, "file part")
+            crate::base::words::counted(status.missing, "file part")
         )),
         _ => Some("it is still checking its copies of the ring's files: wait, and stop no other node".into()),
     }

@@ -1,8 +1,8 @@
 //! Measures the process and its machine for the overview.
 
+use crate::protocol::overview::{ComponentOverview, Gauges, Host, LinkFacts, MachineUsage, Shortage};
 use crate::runtime::Handle;
-use crate::service::overview::{ComponentOverview, Gauges, Host, LinkFacts, MachineUsage, Shortage};
-use crate::tls::ServerCertificate;
+use crate::web::tls::ServerCertificate;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -16,7 +16,7 @@ pub(in crate::node) struct ThisMachine {
     /// Empty without TLS.
     pub certificate: Arc<OnceLock<ServerCertificate>>,
     #[cfg(feature = "pages")]
-    pub http_load: Arc<crate::http::LoadMeter>,
+    pub http_load: Arc<crate::web::LoadMeter>,
 }
 
 impl Host for ThisMachine {
@@ -48,7 +48,7 @@ impl Host for ThisMachine {
 
     #[cfg(feature = "pages")]
     fn overload(&self) -> Option<Gauges> {
-        use crate::http::server::meter::Load;
+        use crate::web::server::meter::Load;
         let [refused, displaced] = [Load::Refused, Load::Displaced].map(|load| self.http_load.get(load));
         let warning = "its HTTP server has lacked room for clients within the last minute. Spread them over more nodes, or \
                        raise http.connections, http.watches and the limit of open files";

@@ -6,15 +6,15 @@ pub mod sources;
 
 use super::part::{Assembly, Driver, Part};
 use super::{Node, NodeClient, Running};
-use crate::codec::Undecodable;
+use crate::base::codec::Undecodable;
+use crate::base::error::CallError;
 use crate::component::{Factory, RequestedComponent};
-use crate::error::CallError;
 use crate::protocol::delivery::Guarantee;
-use crate::protocol::request;
-use crate::service::overview::{
+use crate::protocol::overview::{
     ClusterHistory, ClusterMonitor, Composition, Config, CopiesPage, HistorySpan, NodeGauges, Overview, REQUEST,
     ReadCopies, ReadGauges, ReadHistory, ReadOverview, route,
 };
+use crate::protocol::request;
 use host::ThisMachine;
 use std::sync::Arc;
 use std::time::Duration;

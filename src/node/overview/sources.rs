@@ -1,7 +1,7 @@
 //! Connects the overview with the other services, which the overview must not import.
 
-use crate::service::overview::{Composition, Cx, Fact, Probe, Signal, Sources};
-use crate::time::Time;
+use crate::base::time::Time;
+use crate::protocol::overview::{Composition, Cx, Fact, Probe, Signal, Sources};
 
 /// Returns the calls for the services of a node.
 #[cfg_attr(not(feature = "replicated_log"), allow(unused_variables, reason = "all services need the log"))]
@@ -38,7 +38,7 @@ fn probe<Q: crate::component::Call>(call: Q, deadline: Time, cx: Cx<'_, '_>, con
 #[cfg(feature = "replicated_log")]
 fn replica(deadline: Time, cx: Cx<'_, '_>) {
     probe(crate::protocol::replicated_log::ReadStatus, deadline, cx, |status| {
-        Some(Fact::Log(crate::service::overview::LogFacts {
+        Some(Fact::Log(crate::protocol::overview::LogFacts {
             replica: status.replica,
             leader: status.leader,
             term: status.term,
@@ -74,9 +74,9 @@ fn write_times(deadline: Time, cx: Cx<'_, '_>) {
 
 #[cfg(feature = "documents")]
 fn collections(deadline: Time, cx: Cx<'_, '_>) {
+    use crate::protocol::overview::{BudgetUse, CollectionOverview};
     use crate::protocol::replicated_log::Consistency;
     use crate::service::documents::{CollectionStats, QueryAnswer, RunQuery, StoreQuery};
-    use crate::service::overview::{BudgetUse, CollectionOverview};
     probe(RunQuery { query: StoreQuery::Collections, level: Consistency::Stale }, deadline, cx, |answer| {
         let QueryAnswer::Collections(stats) = answer.value else { return None };
         let describe = |CollectionStats { name, documents, bytes, changed, .. }| {
@@ -89,7 +89,7 @@ fn collections(deadline: Time, cx: Cx<'_, '_>) {
 
 #[cfg(feature = "stego_service")]
 fn tasks(deadline: Time, cx: Cx<'_, '_>) {
-    use crate::service::overview::TaskCounts;
+    use crate::protocol::overview::TaskCounts;
     use crate::service::stego::service::{TaskReply, TaskRequest};
     probe(TaskRequest::Stats, deadline, cx, |reply| {
         let TaskReply::Stats(stats) = reply else { return None };
@@ -100,18 +100,18 @@ fn tasks(deadline: Time, cx: Cx<'_, '_>) {
 
 #[cfg(feature = "ring")]
 mod ring {
-    use crate::id::{Incarnation, NodeId};
-    use crate::protocol::replicated_log::Consistency;
-    use crate::service::overview::{
+    use crate::base::id::{Incarnation, NodeId};
+    use crate::base::time::Time;
+    use crate::protocol::overview::{
         Cx, Fact, FileList, FileSource, Gauges, InventoryPage, InventoryRequest, ListedFile, RepairProgress, RingFacts,
         Signal,
     };
+    use crate::protocol::replicated_log::Consistency;
     use crate::service::ring::catalog::{self, Answer, File, OtherBytes, Query};
     use crate::service::ring::chunk_store::{Damage, Held, Inventory};
     use crate::service::ring::ids::PushId;
     use crate::service::ring::member::{MemberStatus, ReadMemberStatus};
     use crate::service::ring::name::FileName;
-    use crate::time::Time;
     use bytes::Bytes;
     use std::collections::BTreeSet;
     use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The ring's file store, for the user's threads.
 
 use super::super::running::Running;
-use crate::error::{CallError, Effect};
+use crate::base::error::{CallError, Effect};
 use crate::service::ring::member::{ConnectionReset, Execute, RingCallError};
 use crate::service::ring::name::{FileName, NameError};
 use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine, PushReceipt};

@@ -8,14 +8,14 @@ pub use handle::{RingError, RingHandle};
 
 use super::builder::Node;
 use super::part::{Assembly, Driver, Part, Tables};
+use crate::base::settings::{Setting, Wrong, settings};
 use crate::component::Factory;
 use crate::protocol::client_access::ClientAccess;
+use crate::protocol::overview::Composition;
 use crate::protocol::replicated_log;
-use crate::service::overview::Composition;
 use crate::service::ring::catalog::{self, Catalog};
 use crate::service::ring::chunk_store::{self, ChunkStore};
 use crate::service::ring::member;
-use crate::settings::{Setting, Wrong, settings};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;

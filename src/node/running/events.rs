@@ -1,7 +1,7 @@
 //! Events, for threads and for asynchronous tasks.
 
 use super::Running;
-use crate::event::{AnyEvent, Event, EventType};
+use crate::base::event::{AnyEvent, Event, EventType};
 use futures_core::Stream;
 use std::marker::PhantomData;
 use std::pin::Pin;

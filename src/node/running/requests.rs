@@ -3,8 +3,8 @@
 use super::super::message_body::MessageBody;
 use super::super::outgoing_request::{NodeRef, RequestFuture, typed_answer, typed_request};
 use super::Running;
+use crate::base::error::CallError;
 use crate::component::{Call, NetComponent};
-use crate::error::CallError;
 use crate::protocol::request::{PatientRequest, service_name};
 use crate::runtime::Pending;
 use bytes::Bytes;

@@ -9,7 +9,7 @@ use super::super::receipt::Receipt;
 use super::super::send_route::{SendRoute, alone};
 use super::super::send_window::WaitPolicy;
 use super::Running;
-use crate::envelope::Content;
+use crate::base::envelope::Content;
 use crate::protocol::delivery::Delivery;
 
 impl Running {

@@ -3,9 +3,9 @@
 use super::super::handle::NodeHandle;
 use super::super::message_body::{BodyType, EXPECTED_ANSWER, MessageBody, decode, encode};
 use super::responder::{Respond, Responder};
+use crate::base::error::Effect;
+use crate::base::id::{Incarnation, Kind};
 use crate::component::Waiter;
-use crate::error::Effect;
-use crate::id::{Incarnation, Kind};
 use crate::protocol::request::{self, ComponentRoute, HandlerReply, Params, Request, service_name};
 use bytes::Bytes;
 use std::collections::BTreeMap;

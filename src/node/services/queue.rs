@@ -1,9 +1,9 @@
 //! Schedules requests: limits their concurrency, and runs the requests from one caller to one service in order.
 
 use super::ServiceCaller;
-use crate::id::{Incarnation, Kind};
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
 use crate::protocol::request::Request;
-use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What a running request occupies.
@@ -121,8 +121,8 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::id::NodeId;
     use crate::component::{Reply, ReplyTo, Token};
-    use crate::id::NodeId;
     use bytes::Bytes;
     use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use super::directory_part::{DirectoryPart, Sharing};
 use super::system_entropy;
-use crate::codec::why_undecodable;
-use crate::error::Effect;
+use crate::base::codec::why_undecodable;
+use crate::base::error::Effect;
 use crate::node::{Node, NodeClient, Running};
 use crate::service::sharing::directory::{CreateCircle, NAME};
 use crate::service::sharing::error::SharingError;

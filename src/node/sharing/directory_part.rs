@@ -2,9 +2,10 @@
 
 use super::super::builder::Node;
 use super::super::part::{Assembly, Driver, Part, Tables};
+use crate::base::settings::settings;
 use crate::component::{Context, Factory, Time};
+use crate::protocol::overview::Composition;
 use crate::protocol::replicated_log;
-use crate::service::overview::Composition;
 use crate::service::ring::member::Execute;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::RingRequest;
@@ -12,7 +13,6 @@ use crate::service::ring::text::reply::{ErrorCode, RingReply};
 use crate::service::sharing::directory::{CHANNEL, Config, CopyJob, CopyOperation, Directory, DirectoryState, Signal};
 use crate::service::sharing::records::PIECE_BYTES;
 use crate::service::sharing::secret::Entropy;
-use crate::settings::settings;
 use bytes::Bytes;
 use std::path::PathBuf;
 

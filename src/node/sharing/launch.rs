@@ -10,13 +10,13 @@ use super::watched_folder::WatchedFolder;
 use super::{local, system_entropy};
 use crate::node::converters::Converters;
 use crate::node::{Node, Ring, Running, StartError};
+use crate::runtime::transport::LISTEN_CALL;
+use crate::runtime::transport::keys::ClusterSecret;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::invitation::{Invitation, Invited};
 use crate::service::sharing::peer::{Config, Profile, SharingPeer};
 use crate::service::sharing::records::PIECE_BYTES;
 use crate::service::sharing::titles::printable;
-use crate::transport::LISTEN_CALL;
-use crate::transport::keys::ClusterSecret;
 
 use std::time::Duration;
 

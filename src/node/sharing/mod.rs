@@ -42,7 +42,7 @@ use crate::service::sharing::secret::Entropy;
 
 /// Returns a random number generator with a seed from the operating system.
 pub(crate) fn system_entropy() -> Result<Entropy, SharingError> {
-    crate::transport::keys::random().map(Entropy::new).map_err(local)
+    crate::runtime::transport::keys::random().map(Entropy::new).map_err(local)
 }
 
 fn local(error: impl ToString) -> SharingError {

@@ -1,9 +1,9 @@
 //! The settings of a peer, and of one publication.
 
+use crate::base::settings::{Section, Setting, settings};
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::invitation::Invitation;
 use crate::service::sharing::records::SourceFile;
-use crate::settings::{Section, Setting, settings};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -63,7 +63,8 @@ impl PeerOptions {
     /// The file cannot be read, or has an unknown key or a wrong value.
     pub fn read(path: &Path) -> Result<Self, SharingError> {
         let invalid = |problem: String| SharingError::Invalid(format!("{}: {problem}", path.display()));
-        let text = std::fs::read(path).and_then(crate::text::decode).map_err(|error| invalid(error.to_string()))?;
+        let text =
+            std::fs::read(path).and_then(crate::base::text::decode).map_err(|error| invalid(error.to_string()))?;
         let mut options = PeerOptions::default();
         for (name, value) in text.parse::<toml::Table>().map_err(|error| invalid(error.to_string()))? {
             let key = PeerOptions::KEYS.iter().find(|key| key.name == name);

@@ -4,8 +4,7 @@ use super::folder_report::FolderReport;
 use super::images;
 use super::options::PublishOptions;
 use super::profile_folder::ProfileFolder;
-#[cfg(feature = "pages")]
-use crate::http::pages::PageServer;
+use crate::base::time::Time;
 use crate::node::Running;
 use crate::node::converters::Converters;
 use crate::service::sharing::error::{Refusal, SharingError};
@@ -20,7 +19,8 @@ use crate::service::sharing::peer::{
 use crate::service::sharing::records::{Label, PICTURE_BYTES_MAX};
 use crate::service::sharing::secret::encode;
 use crate::service::sharing::titles::printable;
-use crate::time::Time;
+#[cfg(feature = "pages")]
+use crate::web::pages::PageServer;
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};

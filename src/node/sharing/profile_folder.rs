@@ -1,11 +1,11 @@
 //! The folder of a profile: its lock, and the file with the person's keys.
 
-use crate::codec::has_newer_mark;
+use crate::base::codec::has_newer_mark;
+use crate::runtime::transport::{FileLock, private};
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::invitation::{checked, with_checksum};
 use crate::service::sharing::peer::{MIRROR, Profile};
 use crate::service::sharing::secret::encode;
-use crate::transport::{FileLock, private};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

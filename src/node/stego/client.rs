@@ -2,14 +2,14 @@
 //! create one client for each thread.
 
 use super::connection::{ServerConnection, Timeout};
-use crate::error::Effect;
+use crate::base::error::Effect;
+use crate::runtime::transport::keys;
 use crate::service::stego::service::task_client::RetryIntervals;
 use crate::service::stego::service::{
     ClientAction, ClientEvent, OwnerKey, StegoStats, TaskClient, TaskId, TaskInput, TaskReply, TaskRequest,
 };
 use crate::service::stego::{ExtractOptions, extract};
-use crate::tls::{Endpoint, LeftAddresses, TrustedRoots};
-use crate::transport::keys;
+use crate::web::tls::{Endpoint, LeftAddresses, TrustedRoots};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

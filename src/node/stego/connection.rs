@@ -1,9 +1,9 @@
 //! A client's connection to one server.
 
+use crate::base::time::{CENTURY, Time};
 use crate::service::stego::service::frame::{HEAD_BYTES, LIMIT_BYTES_MAX, head};
 use crate::service::stego::service::{RemoteClock, TaskRejection, TaskReply, TaskRequest, binary};
-use crate::time::{CENTURY, Time};
-use crate::tls::{BlockingStream, Endpoint, LeftAddresses};
+use crate::web::tls::{BlockingStream, Endpoint, LeftAddresses};
 use bytes::Bytes;
 use std::io::{self};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};

@@ -9,12 +9,12 @@ pub use settings::Steganography;
 
 use super::Node;
 use super::part::{Assembly, Part, Tables};
+use crate::base::settings::Wrong;
 use crate::component::{Factory, RequestedComponent};
 use crate::protocol::client_access::ClientAccess;
 use crate::protocol::election::RankBy;
-use crate::service::overview::Composition;
+use crate::protocol::overview::Composition;
 use crate::service::stego::service::{Config, StegoService};
-use crate::settings::Wrong;
 
 impl Node {
     /// Adds the steganography service. A [`StegoClient`] reaches the service on the node's port.

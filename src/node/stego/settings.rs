@@ -1,8 +1,8 @@
 //! Settings of the steganography service.
 
+use crate::base::settings::{Wrong, settings};
 use crate::service::stego::MemoryBudget;
 use crate::service::stego::service::{Config, frame::LIMIT_BYTES_MAX};
-use crate::settings::{Wrong, settings};
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;

@@ -1,10 +1,10 @@
 //! The clock components. Users add them in the builder and read them with calls.
 
 use super::{Clocks, Lamport, VectorClock};
+use crate::base::error::{CallError, Fault};
 use crate::component::{
     Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
 };
-use crate::error::{CallError, Fault};
 
 /// Counts this many local events, then returns the Lamport time. `TickLamport(0)` only reads.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -127,11 +127,11 @@ impl NetComponent for VectorTime {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::id::{Incarnation, NodeId};
+    use crate::base::time::Time;
     use crate::component::{
         Adapter, AnyCall, AnyComponent, ComponentEffect, Effects, ErasedInput, ReplyTo, StartInfo, Token,
     };
-    use crate::id::{Incarnation, NodeId};
-    use crate::time::Time;
 
     #[test]
     fn users_read_and_tick() {

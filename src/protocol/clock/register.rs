@@ -1,8 +1,8 @@
 //! The logical clocks of one node, shared between its components.
 
 use super::{Lamport, VectorClock};
+use crate::base::id::{Incarnation, IncarnationNumber, NodeId};
 use crate::component::Timestamps;
-use crate::id::{Incarnation, IncarnationNumber, NodeId};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,7 @@
 //! Vector clocks: one counter per incarnation. Source: Fidge 1988; Mattern, *Virtual
 //! Time and Global States of Distributed Systems*, 1989.
 
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -77,12 +77,12 @@ impl PartialOrd for VectorClock {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(vector_clock: VectorClock);
+crate::base::codec::pinned::pinned!(vector_clock: VectorClock);
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::NodeId;
+    use crate::base::id::NodeId;
 
     fn incarnation(n: u64) -> Incarnation {
         Incarnation::new(NodeId(n), 1)

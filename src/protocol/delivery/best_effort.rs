@@ -16,8 +16,8 @@ use super::late_voters::LateVoters;
 use super::message::Message;
 use super::progress::DeliveryProgress;
 use super::stored_batch::StoredBatch;
+use crate::base::id::{Incarnation, Kind, NodeId};
 use crate::component::{Context, FailureReason, Lane, NetComponent, RequestNumber, Target, To};
-use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol::ordering::dependencies::Dependencies;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -329,8 +329,8 @@ fn through(sent: &InFlightBatch, receipts: &mut DeliveryProgress) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::id::NodeId;
     use crate::component::Progress;
-    use crate::id::NodeId;
 
     fn incarnation(n: u64) -> Incarnation {
         Incarnation::new(NodeId(n), 1)

@@ -19,12 +19,12 @@ use super::requests::BroadcastRequest;
 use super::voter_changes::PendingVoterSets;
 use super::voters::{CONFIGURED, VoterTable};
 use super::{Guarantee, Order, manifest};
+use crate::base::error::Fault;
+use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::component::{
     Context, Input, Inspection, Manifest, Members, ModelState, NetComponent, NotCompared, PeerChange, PeerRole,
     RequestNumber, RequestState, StartInfo,
 };
-use crate::error::Fault;
-use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::{MemberSet, RemovedFromLog};
 use crate::protocol::ordering::causal::{Causal, Waiting};

@@ -6,7 +6,7 @@ mod observers;
 
 use super::cluster::Cluster;
 use super::{Delivery, Guarantee, Mutant, Order};
-use crate::id::{Incarnation, MessageId, NodeId};
+use crate::base::id::{Incarnation, MessageId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::time::Duration;

@@ -3,16 +3,16 @@
 //! public simulator runs whole stacks; this one looks inside.
 
 use super::{Broadcast, Config, Delivery, Gap, Mutant};
-use crate::codec::{BatchBuilder, put_item};
+use crate::base::codec::{BatchBuilder, put_item};
+use crate::base::error::Fault;
+use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
+use crate::base::time::Time;
 use crate::component::{
     Adapter, AnyComponent, ComponentEffect, Effects, EndReason, ErasedInput, PeerChange, PeerRole, Progress, StartInfo,
     Target, TimerId, To,
 };
-use crate::error::Fault;
-use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::{AckStalled, MemberSet, VoterEntry};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -154,7 +154,7 @@ impl Cluster {
 
     /// Applies a voter set on `node`.
     pub(super) fn applies(&mut self, node: u64, list: &MemberSet) {
-        self.step(NodeId(node), vec![ErasedInput::Event(crate::event::AnyEvent::new(list.clone()))]);
+        self.step(NodeId(node), vec![ErasedInput::Event(crate::base::event::AnyEvent::new(list.clone()))]);
     }
 
     pub(super) fn crash(&mut self, node: u64) -> Incarnation {
@@ -194,7 +194,7 @@ impl Cluster {
     }
 
     pub(super) fn suspect(&mut self, at: u64, incarnation: Incarnation, suspected: bool) {
-        let event = crate::event::AnyEvent::new(Suspicion { incarnation, name: "x".into(), suspected });
+        let event = crate::base::event::AnyEvent::new(Suspicion { incarnation, name: "x".into(), suspected });
         self.step(NodeId(at), vec![ErasedInput::Event(event)]);
     }
 

@@ -21,8 +21,8 @@ use super::message::Message;
 use super::origin_log::{OriginLog, Vouches};
 use super::stored_batch::StoredBatch;
 use super::voters::{stored_by_all, stored_by_majority, stored_by_unsuspected};
+use crate::base::id::{Incarnation, MessageId};
 use crate::component::{DeliveredBatch, Lane, Target};
-use crate::id::{Incarnation, MessageId};
 
 impl Broadcast {
     /// Delivers and releases the batches of each changed origin, and retires finished origins.

@@ -15,8 +15,8 @@ use super::broadcast::{Broadcast, Cx};
 use super::message::Message;
 use super::origin_log::OriginEnd;
 use super::voters::stored_by_all;
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{Lane, To};
-use crate::id::{Incarnation, NodeId};
 
 /// Number of retired origins per node that a state lists. A new voter asks for the end of an earlier one.
 pub(super) const CLOSED_KEPT: usize = 8;

@@ -2,8 +2,8 @@
 //! [`AckStalled`](crate::protocol::membership::AckStalled).
 
 use super::Delivery;
-use crate::event::Event;
-use crate::id::Incarnation;
+use crate::base::event::Event;
+use crate::base::id::Incarnation;
 
 /// A range of batches that this incarnation will never deliver. The event is not retained, and a node's first gaps
 /// come during its start. So register [`Node::on_event`](crate::Node::on_event) to get them all.

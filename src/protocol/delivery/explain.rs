@@ -4,8 +4,8 @@ use super::Guarantee;
 use super::broadcast::Broadcast;
 use super::origin_log::OriginLog;
 use super::voters::{VoterTable, stored_by_all};
+use crate::base::id::{Incarnation, MessageId};
 use crate::component::{Inspection, RequestNumber, RequestState};
-use crate::id::{Incarnation, MessageId};
 use crate::protocol::ordering::causal::FLOOR;
 use std::fmt::Write;
 

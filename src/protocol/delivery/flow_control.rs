@@ -7,7 +7,7 @@
 //! The bytes of unstable batches are counted too. If they exceed a limit and a lagging peer makes no
 //! progress for too long, this node [reports it](super::pressure). A majority may then exclude that peer.
 
-use crate::id::Kind;
+use crate::base::id::Kind;
 use std::collections::BTreeMap;
 
 /// Tracks the bytes that are delivered but not yet consumed.

@@ -2,9 +2,9 @@
 
 use super::message::{BatchHeader, Message};
 use super::stored_batch::StoredBatch;
-use crate::codec::fuzzing::stays_itself;
-use crate::codec::{Batch, take_head};
-use crate::id::Incarnation;
+use crate::base::codec::fuzzing::stays_itself;
+use crate::base::codec::{Batch, take_head};
+use crate::base::id::Incarnation;
 use crate::protocol::ordering::dependencies::Dependencies;
 use bytes::Bytes;
 
@@ -38,7 +38,7 @@ fn packed(input: &[u8]) {
     }
     // Use few nodes and incarnations, so that duplicates occur.
     let named = input.as_chunks::<3>().0.iter().map(|[node, incarnation, count]| {
-        (Incarnation::new(crate::id::NodeId(u64::from(node % 4)), u64::from(incarnation % 8)), u64::from(*count))
+        (Incarnation::new(crate::base::id::NodeId(u64::from(node % 4)), u64::from(incarnation % 8)), u64::from(*count))
     });
     let deps = Dependencies::of(named.clone());
     assert_eq!(Dependencies::checked(deps.packed().clone()).as_ref(), Some(&deps), "others take it");

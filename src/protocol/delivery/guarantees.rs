@@ -1,7 +1,7 @@
 //! The delivery guarantees and their names.
 
+use crate::base::id::Kind;
 use crate::component::{Capability, ComponentName};
-use crate::id::Kind;
 use std::fmt;
 use std::str::FromStr;
 

@@ -3,7 +3,7 @@
 //! Silence proves nothing: a peer may have the batch, and its report may be late. So this node asks the voters for their
 //! state, in a numbered round. A batch counts as lost only after all asked voters have answered without that batch.
 
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 
 /// The version of this node's voter set, and the connected voters with the versions of theirs.
 pub(super) type Audience = (u64, Vec<(Incarnation, u64)>);

@@ -23,8 +23,8 @@ use super::message::{DeliveryState, Message, StoredRange};
 use super::origin_log::OriginLog;
 use super::voters::{CONFIGURED, FormerEntry, VoterReport, VoterState, promised};
 use super::{GapReason, Guarantee};
+use crate::base::id::Incarnation;
 use crate::component::{Lane, To};
-use crate::id::Incarnation;
 use crate::protocol::membership::Joining;
 use std::collections::BTreeSet;
 

@@ -4,7 +4,7 @@
 //! link, and a component does not learn which links have taken a message to all.
 
 use super::stored_batch::StoredBatch;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use std::collections::BTreeSet;
 
 /// The default waits for nobody.

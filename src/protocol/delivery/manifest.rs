@@ -2,8 +2,8 @@
 
 use super::config::Config;
 use super::{Delivery, Guarantee};
+use crate::base::event::EventType;
 use crate::component::{Capability, Manifest, RestartPolicy, RunMode};
-use crate::event::EventType;
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::{MemberSet, RemovedFromLog};
 

@@ -18,8 +18,8 @@
 //! Payloads use the data lane. `Answer` and the observer stream use it too, to stay in order
 //! with the payloads. All other messages use the control lane.
 
+use crate::base::id::{Incarnation, Kind};
 use crate::component::Timestamps;
-use crate::id::{Incarnation, Kind};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -99,4 +99,4 @@ pub enum Message {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(delivery: Message, BatchHeader);
+crate::base::codec::pinned::pinned!(delivery: Message, BatchHeader);

@@ -15,8 +15,8 @@ use super::GapReason;
 use super::best_effort::BestEffort;
 use super::message::Message;
 use super::stored_batch::StoredBatch;
+use crate::base::id::Incarnation;
 use crate::component::{Context, Lane, NetComponent, PeerRole, To};
-use crate::id::Incarnation;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 

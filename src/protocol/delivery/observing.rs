@@ -5,8 +5,8 @@ use super::broadcast::{Broadcast, Cx};
 use super::message::Message;
 use super::observers::gap_reason;
 use super::stored_batch::StoredBatch;
+use crate::base::id::Incarnation;
 use crate::component::{Lane, PeerRole, To};
-use crate::id::Incarnation;
 use bytes::Bytes;
 
 impl Broadcast {

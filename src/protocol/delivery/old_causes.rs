@@ -8,7 +8,7 @@
 //! A voter can stay away for months, so the oldest names then give way to one [floor](FLOOR) for each node.
 
 use super::inquiry::Audience;
-use crate::id::{Incarnation, NodeId};
+use crate::base::id::{Incarnation, NodeId};
 use crate::protocol::ordering::causal::FLOOR;
 use crate::protocol::ordering::dependencies::Dependencies;
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,7 +11,7 @@
 use super::super::chunked_queue::ChunkedQueue;
 use super::message::StoredRange;
 use super::stored_batch::StoredBatch;
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use crate::protocol::ordering::fifo::{Fifo, FifoOutcome};
 
 /// Maximum number of early batches per origin. Batches further ahead are requested again later.
@@ -285,9 +285,9 @@ impl OriginLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::BatchBuilder;
+    use crate::base::codec::BatchBuilder;
+    use crate::base::id::{Kind, NodeId};
     use crate::component::Timestamps;
-    use crate::id::{Kind, NodeId};
 
     fn held(bytes: usize) -> StoredBatch {
         let mut builder = BatchBuilder::default();

@@ -2,8 +2,8 @@
 
 use super::broadcast::{Broadcast, Cx, Timer};
 use super::message::Message;
+use crate::base::id::{Incarnation, Kind};
 use crate::component::Lane;
-use crate::id::{Incarnation, Kind};
 use crate::protocol::membership::AckStalled;
 
 impl Broadcast {

@@ -1,7 +1,7 @@
 //! Progress of each requester's broadcasts. The counts are cumulative, but a report names only the last failed range.
 
+use crate::base::id::Kind;
 use crate::component::{FailedRange, FailureReason, Progress, Target};
-use crate::id::Kind;
 use std::collections::BTreeMap;
 
 /// Counts of one requester and target.

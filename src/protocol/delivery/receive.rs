@@ -5,8 +5,8 @@ use super::message::{BatchHeader, DeliveryState, Message};
 use super::origin_log::{Insertion, OriginEnd, OriginLog};
 use super::stored_batch::StoredBatch;
 use super::voters::{VoterReport, promised};
+use crate::base::id::Incarnation;
 use crate::component::PeerRole;
-use crate::id::Incarnation;
 use crate::protocol::ordering::older_ends::OLDER_ENDS_KEPT;
 use bytes::Bytes;
 

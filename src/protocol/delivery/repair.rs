@@ -14,8 +14,8 @@ use super::inquiry::Inquiry;
 use super::message::Message;
 use super::origin_log::{BatchPull, PullMarker};
 use super::{GapReason, Guarantee};
+use crate::base::id::Incarnation;
 use crate::component::{Lane, To};
-use crate::id::Incarnation;
 use crate::protocol::ordering::causal::{Causal, Waiting};
 
 /// Repair rounds without progress in which a voter that seems well may answer a pull.

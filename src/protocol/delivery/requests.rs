@@ -6,9 +6,9 @@ use super::broadcast::{Broadcast, Cx};
 use super::message::Message;
 use super::progress::DeliveryProgress;
 use super::stored_batch::StoredBatch;
-use crate::codec::{Batch, BatchBuilder};
+use crate::base::codec::{Batch, BatchBuilder};
+use crate::base::id::{Kind, NodeId};
 use crate::component::{FailureReason, Lane, Members, Target, To};
-use crate::id::{Kind, NodeId};
 
 /// Requests that will be sent as one batch.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

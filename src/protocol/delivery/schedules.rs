@@ -11,8 +11,8 @@ mod switches;
 
 use super::cluster::{CHANNEL, Cluster, History};
 use super::{Delivery, GapReason, Guarantee};
+use crate::base::id::{Incarnation, MessageId, NodeId};
 use crate::component::{ErasedInput, FailureReason, Target};
-use crate::id::{Incarnation, MessageId, NodeId};
 use std::time::Duration;
 
 fn id(delivery: Delivery, origin: Incarnation, batch: u64) -> MessageId {
@@ -123,7 +123,7 @@ fn a_message_is_explained() {
 #[test]
 fn junk_from_a_voter_is_counted_and_harmless() {
     use super::message::{BatchHeader, DeliveryState, Message, StoredRange, VoterSetRef};
-    use crate::codec::{put_head, put_item};
+    use crate::base::codec::{put_head, put_item};
     for delivery in [Delivery::Reliable, Delivery::UniformCausal, Delivery::BestEffort] {
         let mut cluster = Cluster::started(delivery, 3, 1);
         let from = cluster.incarnation(1);

@@ -17,7 +17,7 @@ use super::broadcast::{Broadcast, Cx, Timer};
 use super::inquiry::{Hole, Inquiry};
 use super::origin_log::OriginLog;
 use super::voters::VoterState;
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 
 impl Broadcast {
     /// Returns whether this node works, and has met an earlier incarnation of the node of `origin`.

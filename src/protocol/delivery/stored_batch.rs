@@ -1,9 +1,9 @@
 //! A batch in memory: the received body and the fields of its header.
 
 use super::message::BatchHeader;
-use crate::codec::Batch;
+use crate::base::codec::Batch;
+use crate::base::id::Kind;
 use crate::component::{NotCompared, Timestamps};
-use crate::id::Kind;
 use crate::protocol::ordering::dependencies::Dependencies;
 use bytes::Bytes;
 

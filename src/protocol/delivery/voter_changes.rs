@@ -46,9 +46,9 @@ use super::Guarantee;
 use super::broadcast::{Broadcast, Cx};
 use super::message::{Message, StoredRange, VoterSetRef};
 use super::voters::{FormerEntry, VoterState};
+use crate::base::error::Fault;
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{FailureReason, Lane, Target, To};
-use crate::error::Fault;
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::membership::MemberSet;
 use std::collections::VecDeque;
 

@@ -9,8 +9,8 @@ use super::Guarantee;
 use super::broadcast::{Broadcast, Cx};
 use super::message::{Message, VoterSetRef};
 use super::voters::CONFIGURED;
+use crate::base::id::Incarnation;
 use crate::component::EndReason;
-use crate::id::Incarnation;
 use std::sync::Arc;
 
 impl Broadcast {

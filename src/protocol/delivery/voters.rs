@@ -11,8 +11,8 @@
 use super::inquiry::Audience;
 use super::message::{StoredRange, VoterSetRef};
 use super::voter_changes::PreviousVoters;
+use crate::base::id::{Incarnation, IncarnationNumber, NodeId};
 use crate::component::NotCompared;
-use crate::id::{Incarnation, IncarnationNumber, NodeId};
 use crate::protocol::membership::MemberSet;
 use std::sync::Arc;
 

@@ -7,8 +7,8 @@ use super::event::ElectionRank;
 use super::message::Message;
 use super::rank::{Candidate, Rank};
 use super::score;
+use crate::base::id::Incarnation;
 use crate::component::{Lane, Members, To};
-use crate::id::Incarnation;
 
 /// The phase of a node in an election.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]

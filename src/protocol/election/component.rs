@@ -10,15 +10,15 @@ use super::rank::FrozenScore;
 use super::score;
 use super::standing::Standing;
 use super::textbook::EpochFile;
+use crate::base::error::{CallError, Fault};
+use crate::base::event::EventType;
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::time::Time;
 use crate::component::{
     Answers, Call, Context, Input, Inspection, Lane, LoadSample, Manifest, Members, ModelState, NetComponent,
     NotCompared, PeerChange, PeerRole, Reply, RestartPolicy, RunMode, To,
 };
-use crate::error::{CallError, Fault};
-use crate::event::EventType;
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::failure_detector::Suspicion;
-use crate::time::Time;
 use std::sync::Arc;
 use std::time::Duration;
 

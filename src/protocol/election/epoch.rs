@@ -1,7 +1,7 @@
 //! Epochs, and the fence that rejects commands of earlier leaders.
 
-use crate::error::Effect;
-use crate::id::NodeId;
+use crate::base::error::Effect;
+use crate::base::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use thiserror::Error;
@@ -90,7 +90,7 @@ impl StaleEpoch {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(fence: Fence);
+crate::base::codec::pinned::pinned!(fence: Fence);
 
 #[cfg(test)]
 mod tests {

@@ -1,8 +1,8 @@
 //! Events of the election.
 
 use super::epoch::Epoch;
-use crate::event::Event;
-use crate::id::Incarnation;
+use crate::base::event::Event;
+use crate::base::id::Incarnation;
 use std::sync::Arc;
 
 /// A leader was elected. The last event is retained for late subscribers. The leader's

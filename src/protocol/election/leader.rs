@@ -1,7 +1,7 @@
 //! The leader as the threads of a program see it.
 
 use super::event::LeaderElected;
-use crate::time::Time;
+use crate::base::time::Time;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The present leader, for readers outside of the component. Clones share it.
@@ -40,7 +40,7 @@ impl LeaderView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{Incarnation, NodeId};
+    use crate::base::id::{Incarnation, NodeId};
     use crate::protocol::election::Epoch;
     use std::time::Duration;
 

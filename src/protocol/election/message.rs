@@ -64,4 +64,4 @@ pub struct ElectionStatus {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(election: Message);
+crate::base::codec::pinned::pinned!(election: Message);

@@ -1,7 +1,7 @@
 //! Which of two nodes is the better candidate.
 
+use crate::base::id::NodeId;
 use crate::component::Peer;
-use crate::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 

@@ -8,12 +8,12 @@
 
 use super::component::{Cx, Election, Signal, Timer};
 use super::epoch::Epoch;
-use crate::error::CallError;
-use crate::event::{AnyEvent, EventType};
-use crate::id::Incarnation;
+use crate::base::error::CallError;
+use crate::base::event::{AnyEvent, EventType};
+use crate::base::id::Incarnation;
+use crate::base::time::Time;
 use crate::protocol::replicated_log::{Consistency, LogLeader, LogMembers, ReplicaDisabled};
 use crate::protocol::replicated_map::{self as map, Condition, KeyValue, ReadResult, Transaction, TxnOutcome};
-use crate::time::Time;
 use std::time::Duration;
 
 /// The map key that stores the leader's incarnation.

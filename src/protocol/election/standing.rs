@@ -3,8 +3,8 @@
 //! A leader works through the log. If its replica has lost the log's leader, for example behind a link that carries
 //! only one direction, the others still hear it and suspect nothing. So it resigns, and stays out of elections.
 
+use crate::base::id::NodeId;
 use crate::component::{Peer, PeerRole};
-use crate::id::NodeId;
 use std::collections::BTreeSet;
 
 /// See the module. Without a log, nothing changes this state.

@@ -1,8 +1,8 @@
 //! Tests of the textbook mode on a single, manually driven node.
 
 use super::*;
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{ComponentEffect, EndReason, ErasedInput, LoadSample, PeerRole, To};
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::test_driver::{Did, TestDriver};
 use std::io;

@@ -5,8 +5,8 @@
 
 use super::component::{Cx, Election, Timer};
 use super::epoch::{Epoch, NUMBER_MAX};
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{DiskDone, DiskOp, Token};
-use crate::id::{Incarnation, NodeId};
 use std::io;
 
 const FILE: &str = "epoch";

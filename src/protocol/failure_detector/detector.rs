@@ -3,15 +3,15 @@
 use super::estimator::SilenceEstimator;
 use super::pace::{Note, Pace};
 use super::{Config, SelfPaused, Suspicion};
-use crate::codec::{put_head, take_head};
+use crate::base::codec::{put_head, take_head};
+use crate::base::error::Fault;
+use crate::base::event::EventType;
+use crate::base::id::{Incarnation, MessageId, NodeId};
+use crate::base::time::Time;
 use crate::component::{
     Context, Crowd, Input, Inspection, Lane, Manifest, Members, NetComponent, Peer, PeerChange, PeerRole,
     RestartPolicy, To,
 };
-use crate::error::Fault;
-use crate::event::EventType;
-use crate::id::{Incarnation, MessageId, NodeId};
-use crate::time::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -339,4 +339,4 @@ impl NetComponent for Detector {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(heartbeat: Heartbeat);
+crate::base::codec::pinned::pinned!(heartbeat: Heartbeat);

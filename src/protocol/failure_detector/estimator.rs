@@ -1,6 +1,6 @@
 //! The common interface of the detection algorithms.
 
-use crate::time::Time;
+use crate::base::time::Time;
 use std::time::Duration;
 
 /// Decides whether to suspect one incarnation. Reads no clock: the caller passes the time.

@@ -7,7 +7,7 @@
 //! Secure Distributed Programming*, 2.6.2, algorithm 2.5.
 
 use super::estimator::SilenceEstimator;
-use crate::time::Time;
+use crate::base::time::Time;
 use std::time::Duration;
 
 #[derive(Debug)]

@@ -7,7 +7,7 @@
 //! 43(2), 1996, section 10.
 
 use super::estimator::SilenceEstimator;
-use crate::time::Time;
+use crate::base::time::Time;
 use std::time::Duration;
 
 #[derive(Debug)]

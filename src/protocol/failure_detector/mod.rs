@@ -30,7 +30,7 @@ pub use crate::component::Suspicion;
 pub use config::{Algorithm, Config};
 pub use detector::{Detector, Heartbeat, HeartbeatTimer};
 
-use crate::event::Event;
+use crate::base::event::Event;
 use std::time::Duration;
 
 /// The detector ran much later than scheduled: the process was paused, or its machine was asleep or overloaded.

@@ -4,9 +4,9 @@
 //! A slow pair never suspects. Any doubt restores the full pace, and the estimator then judges as usual. So a report of
 //! a voter can cause heartbeats, but no suspicion.
 
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::component::SLOW_HEARTBEAT;
-use crate::id::NodeId;
-use crate::time::Time;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -75,4 +75,4 @@ impl Pace {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(heartbeat_note: Note);
+crate::base::codec::pinned::pinned!(heartbeat_note: Note);

@@ -13,7 +13,7 @@
 //! finite and rises without end where the exact tail underflows.
 
 use super::estimator::SilenceEstimator;
-use crate::time::Time;
+use crate::base::time::Time;
 use std::collections::VecDeque;
 use std::time::Duration;
 

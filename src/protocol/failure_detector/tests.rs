@@ -1,6 +1,6 @@
 use super::*;
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{ComponentEffect, EndReason, Lane, NetComponent, PeerRole, To};
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::test_driver::{Did, TestDriver};
 
 const PERIOD: Duration = Duration::from_millis(200);

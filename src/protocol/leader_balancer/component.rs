@@ -1,16 +1,16 @@
 //! The component: collects load reports and decides when to request a leadership transfer.
 
 use super::config::Config;
+use crate::base::error::{CallError, Fault};
+use crate::base::event::{Event, EventType};
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::time::Time;
 use crate::component::{
     Context, Input, Inspection, Lane, Manifest, Members, NetComponent, PeerChange, RestartPolicy, RunMode, To,
 };
-use crate::error::{CallError, Fault};
-use crate::event::{Event, EventType};
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::election::score;
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::replicated_log::{self as log, LogLeader};
-use crate::time::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -227,4 +227,4 @@ impl NetComponent for LeaderBalancer {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(leader_balancer: Message);
+crate::base::codec::pinned::pinned!(leader_balancer: Message);

@@ -1,8 +1,8 @@
 //! Tests of the conditions for a transfer, on a single, manually driven node.
 
 use super::*;
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{ErasedInput, LoadSample, PeerRole};
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::replicated_log::LogLeader;
 use crate::protocol::test_driver::TestDriver;

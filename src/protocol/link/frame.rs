@@ -4,11 +4,11 @@
 //! 0       1       2               10              18          22         26
 //! | what  | lane  | seq           | ack           | component | bytes    | block...
 //! ```
-//! Numbers are little-endian. This file and [`crate::envelope`] are the only
+//! Numbers are little-endian. This file and [`crate::base::envelope`] are the only
 //! places that know byte layouts.
 
+use crate::base::id::Kind;
 use crate::component::Lane;
-use crate::id::Kind;
 
 /// Longest block that a frame may carry, in bytes. A longer one is refused at
 /// the user's call; one declared by a peer ends the session before anything is

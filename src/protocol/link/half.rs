@@ -4,9 +4,9 @@ use super::frame::{BLOCK_BYTES_MAX, FrameHeader, FrameKind};
 use super::incoming::{FrameVerdict, ReceiveLane};
 use super::outgoing::SendLane;
 use super::{Config, LinkCounters, SessionKind};
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
 use crate::component::{Lane, NotCompared};
-use crate::id::{Incarnation, Kind};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::VecDeque;
 

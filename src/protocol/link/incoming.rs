@@ -1,6 +1,6 @@
 //! The receiving half of one lane: the next expected number and the pending acknowledgement.
 
-use crate::time::Time;
+use crate::base::time::Time;
 use std::time::Duration;
 
 /// The result of receiving a frame.

@@ -29,7 +29,7 @@
 //! ```
 //!
 //! Each lane stores its queue, the amount in flight, the last received number and any pending acknowledgement.
-//! The link uses no threads, sockets or clocks, so the transport ([`crate::transport`]) and the simulator
+//! The link uses no threads, sockets or clocks, so the transport ([`crate::runtime::transport`]) and the simulator
 //! ([`crate::sim`]) drive the same link.
 //!
 //! **Bound.** [`Link::push`] always returns immediately, because a component must not wait for a peer. The
@@ -47,7 +47,7 @@ pub use frame::{BLOCK_BYTES_MAX, FrameHeader, FrameKind, Malformed};
 pub use half::Link;
 pub use incoming::FrameVerdict;
 
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use std::time::Duration;
 
 /// A link's settings.

@@ -1,8 +1,8 @@
 //! The sending half of one lane. Keeps unacknowledged blocks and resends them in order (go-back-N).
 
 use super::super::chunked_queue::ChunkedQueue;
-use crate::id::Kind;
-use crate::time::Time;
+use crate::base::id::Kind;
+use crate::base::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
 

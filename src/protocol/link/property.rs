@@ -4,9 +4,9 @@
 
 use super::half::SEQUENCED;
 use super::*;
+use crate::base::id::{Kind, NodeId};
+use crate::base::time::Time;
 use crate::component::Lane;
-use crate::id::{Kind, NodeId};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 

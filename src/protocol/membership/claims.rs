@@ -31,7 +31,7 @@
 
 use super::excluded::ExcludedSet;
 use super::message::{Claim, ClaimReport};
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// This node's claim, and the claims that it holds for other voters.

@@ -13,15 +13,15 @@ use super::exclusion_votes::ExclusionVotes;
 use super::peer_faults::PeerFaults;
 use super::view::{role_by, view};
 use super::{AckStalled, Config, Joining, MembershipMessage, PeerEnded, View, VoterSet};
+use crate::base::error::Fault;
+use crate::base::event::{AnyEvent, EventType};
+use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
+use crate::base::time::Time;
 use crate::component::{
     Context, EndReason, Input, Inspection, Lane, Manifest, Members, NetComponent, Peer, PeerChange, PeerRole,
     RestartPolicy, StartInfo, To,
 };
-use crate::error::Fault;
-use crate::event::{AnyEvent, EventType};
-use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::failure_detector::{SelfPaused, Suspicion};
-use crate::time::Time;
 use std::collections::BTreeSet;
 
 /// The only timer of the component; fires four times per `exclude_after`.

@@ -1,6 +1,6 @@
 //! The set of ended incarnations. The set only grows, so updates may arrive in any order and from any voter.
 
-use crate::id::{Incarnation, IncarnationNumber, NodeId};
+use crate::base::id::{Incarnation, IncarnationNumber, NodeId};
 use std::collections::BTreeMap;
 
 /// The highest ended incarnation of each voter. All earlier incarnations have ended too.

@@ -1,7 +1,7 @@
 //! Records and counts the votes to exclude a peer.
 
-use crate::id::{Incarnation, IncarnationNumber, NodeId};
-use crate::time::Time;
+use crate::base::id::{Incarnation, IncarnationNumber, NodeId};
+use crate::base::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Messages between voters.
 
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use serde::{Deserialize, Serialize};
 
 /// Each message contains the sender's whole state, so loss and duplication are harmless.
@@ -53,4 +53,4 @@ pub(super) struct ClaimReport {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(membership: MembershipMessage, ClaimReport);
+crate::base::codec::pinned::pinned!(membership: MembershipMessage, ClaimReport);

@@ -55,8 +55,8 @@ pub use view::{Member, PeerEnded, View};
 pub(crate) use voter_set::RemovedFromLog;
 pub use voter_set::{MemberSet, VoterEntry, VoterSet};
 
-use crate::event::Event;
-use crate::id::{Incarnation, Kind};
+use crate::base::event::Event;
+use crate::base::id::{Incarnation, Kind};
 
 /// This node votes to exclude an incarnation that it has never met. No failure detector reports such a silence.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

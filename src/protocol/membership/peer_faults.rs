@@ -1,7 +1,7 @@
 //! Tracks since when each peer is suspected or stalls a broadcast.
 
-use crate::id::{Incarnation, NodeId};
-use crate::time::Time;
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 use super::message::ClaimReport;
 use super::*;
-use crate::codec::{put_head, take_head};
+use crate::base::codec::{put_head, take_head};
+use crate::base::error::Fault;
+use crate::base::id::NodeId;
 use crate::component::{EndReason, ErasedInput, Lane, PeerChange, PeerRole, To};
-use crate::error::Fault;
-use crate::id::NodeId;
 use crate::protocol::failure_detector::{SelfPaused, Suspicion};
 use crate::protocol::test_driver::{Did, TestDriver};
 use std::time::Duration;
@@ -409,7 +409,7 @@ fn before_the_log_has_named_the_voters_nobody_has_a_say() {
 #[test]
 fn a_node_that_has_not_joined_confirms_nothing() {
     let mut driven = linked(3);
-    let joining = |name, waiting| Joining { delivery: crate::id::Kind::of(name), waiting };
+    let joining = |name, waiting| Joining { delivery: crate::base::id::Kind::of(name), waiting };
     driven.event(joining("uniform", true));
     driven.event(joining("uniform.fifo", true));
     let claim = message::Claim { round: 7, confirming: false, targets: vec![incarnation(3, 1)] };

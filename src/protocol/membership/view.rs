@@ -1,9 +1,9 @@
 //! Events that report the members connected to this node.
 
 use super::VoterSet;
+use crate::base::event::Event;
+use crate::base::id::Incarnation;
 use crate::component::{EndReason, Members, Peer, PeerRole, StartInfo};
-use crate::event::Event;
-use crate::id::Incarnation;
 use std::sync::Arc;
 
 /// A connected member.

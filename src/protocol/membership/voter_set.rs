@@ -1,7 +1,7 @@
 //! Voter sets defined by a replicated log. The sets form a single sequence, which is the same on all nodes.
 
-use crate::event::Event;
-use crate::id::NodeId;
+use crate::base::event::Event;
+use crate::base::id::NodeId;
 use std::sync::Arc;
 
 /// The voters according to the replicated log. The last event is retained.

@@ -12,7 +12,7 @@
 
 use super::dependencies::Dependencies;
 use super::older_ends::OlderEnds;
-use crate::id::{Incarnation, IncarnationNumber, NodeId};
+use crate::base::id::{Incarnation, IncarnationNumber, NodeId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Recent retired incarnations per node. The ends of earlier ones move to `older_ends`.

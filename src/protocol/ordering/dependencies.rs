@@ -11,8 +11,8 @@
 //! Entries are sorted by node, then by incarnation number. A recently ended incarnation takes 6 bytes instead of 24.
 //! The bytes are part of the stored message body, so they need no extra allocation.
 
-use crate::codec::{put_varint, take_varint};
-use crate::id::{Incarnation, NodeId};
+use crate::base::codec::{put_varint, take_varint};
+use crate::base::id::{Incarnation, NodeId};
 use bytes::Bytes;
 
 /// For each incarnation, the number of its broadcasts that must be delivered before a batch.

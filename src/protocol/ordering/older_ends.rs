@@ -3,7 +3,7 @@
 //! A crash loop can retire thousands of origins at once. Without these numbers, a lost or late batch of such an origin
 //! would count as delivered.
 
-use crate::id::{Incarnation, IncarnationNumber, NodeId};
+use crate::base::id::{Incarnation, IncarnationNumber, NodeId};
 use std::collections::BTreeMap;
 
 /// Ends remembered per node. The limit exceeds the number of origins that can retire at once.

@@ -3,7 +3,7 @@
 use super::digest::Digest;
 use super::echo::Echo;
 use super::machine::{Applied, StateMachine};
-use crate::encoding::to_whole;
+use crate::base::encoding::to_whole;
 use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey};
 use std::any::type_name_of_val;
 use std::marker::PhantomData;

@@ -1,8 +1,8 @@
 //! The part of a user's machine that the log alone determines: its time, and the comparison of its replicas.
 
 use super::digest::Digest;
-use crate::encoding::{Layout, join};
-use crate::id::NodeId;
+use crate::base::encoding::{Layout, join};
+use crate::base::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

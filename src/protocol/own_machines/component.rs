@@ -9,17 +9,17 @@ use super::instance::{Instance, MachineTypes};
 use super::machine::StateMachine;
 use super::slot::{Slot, Stop, applied};
 use super::{CHANNEL, NAME};
+use crate::base::encoding::from_described;
+use crate::base::error::{CallError, Fault};
+use crate::base::event::{Event, EventType};
+use crate::base::id::{Kind, NodeId};
+use crate::base::time::Time;
 use crate::component::{
     Answers, AnyAnswer, AnyReply, Call, Context, Crowd, Input, Inspection, Manifest, NetComponent, Proof, Reply,
     RunMode, with_type,
 };
-use crate::encoding::from_described;
-use crate::error::{CallError, Fault};
-use crate::event::{Event, EventType};
-use crate::id::{Kind, NodeId};
 use crate::protocol::membership::VoterSet;
 use crate::protocol::replicated_log::{self as log, Consistency, RequestKey, Visit};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! Digests are stored in the log and compared between versions: the results must never change.
 
-use crate::encoding::{Layout, join};
+use crate::base::encoding::{Layout, join};
 use serde::Deserialize;
 use serde::ser::{self, Serialize};
 use std::collections::BTreeSet;

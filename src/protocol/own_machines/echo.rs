@@ -4,7 +4,7 @@
 //! come from another version. So an exact hash follows the entry, where replicas of level 2 ignore it. From level 3
 //! on it also follows the reply, and the proposer compares it with its own.
 
-use crate::encoding::{fingerprint, outline};
+use crate::base::encoding::{fingerprint, outline};
 use serde::Serialize;
 
 pub(super) const ECHO_BYTES: usize = 8;

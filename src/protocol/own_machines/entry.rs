@@ -1,7 +1,7 @@
 //! The commands of the host, as the log stores them, and their replies.
 
 use super::digest::Digest;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +60,7 @@ pub(super) fn with_tail(value: &impl Serialize, tail: &[u8]) -> Bytes {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(machine_outcome: Outcome);
+crate::base::codec::pinned::pinned!(machine_outcome: Outcome);
 
 #[cfg(test)]
 mod tests {

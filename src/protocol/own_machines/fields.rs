@@ -1,6 +1,6 @@
 //! Decodes the commands of cluster level 2. What this code accepts, replicas have applied: it must never get stricter.
 
-use crate::encoding::{encode_again, from_described, from_unsealed};
+use crate::base::encoding::{encode_again, from_described, from_unsealed};
 use ciborium::Value;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

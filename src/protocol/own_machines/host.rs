@@ -4,8 +4,8 @@ use super::echo::ECHO_BYTES;
 use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_tail};
 use super::instance::{Encoded, Instance, MachineTypes, guarded};
 use super::slot::{Slot, Stored};
-use crate::codec::put_head;
-use crate::encoding::{Layout, join};
+use crate::base::codec::put_head;
+use crate::base::encoding::{Layout, join};
 use crate::protocol::replicated_log::{
     self as log, FieldPlace, LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork,
 };

@@ -1,6 +1,6 @@
 //! The trait that users implement.
 
-use crate::encoding::{from_whole, write_marked};
+use crate::base::encoding::{from_whole, write_marked};
 use crate::protocol::replicated_log::LEVEL_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -46,7 +46,7 @@ pub use instance::{MachineType, MachineTypes};
 pub use machine::{Applied, StateMachine};
 pub use versions::Versions;
 
-use crate::id::Kind;
+use crate::base::id::Kind;
 
 /// The component's name.
 pub const NAME: &str = "state_machines";

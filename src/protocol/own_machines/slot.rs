@@ -5,9 +5,9 @@ use super::digest::Digest;
 use super::entry::{FIRST_LEVEL, Outcome, encoded};
 use super::instance::{Encoded, Instance, MachineType};
 use super::machine::Applied;
-use crate::codec::Undecodable;
-use crate::codec::put_head;
-use crate::id::NodeId;
+use crate::base::codec::Undecodable;
+use crate::base::codec::put_head;
+use crate::base::id::NodeId;
 use crate::protocol::replicated_log::{Fields, Pieces};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -249,7 +249,7 @@ fn size(journal: &[Kept]) -> u64 {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(machine_snapshot: Stored);
+crate::base::codec::pinned::pinned!(machine_snapshot: Stored);
 
 #[cfg(test)]
 mod tests {

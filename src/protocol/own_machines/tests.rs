@@ -3,8 +3,8 @@
 use super::digest::Digest;
 use super::entry::{Action, Entry, Outcome, encoded, with_tail};
 use super::{Applied, MachineHost, MachineType, StateMachine, Versions};
-use crate::encoding::{Layout, join, to_described, to_whole};
-use crate::id::NodeId;
+use crate::base::encoding::{Layout, join, to_described, to_whole};
+use crate::base::id::NodeId;
 use crate::protocol::replicated_log::{LogId, StateMachine as _};
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The version in front of a machine's snapshot, and the migrations from earlier ones.
 
 use super::machine::StateMachine;
-use crate::encoding::from_whole;
+use crate::base::encoding::from_whole;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, Read, Write};

@@ -9,8 +9,8 @@ use super::event::MembersOverdue;
 use super::reconfiguration::{self, ReconfigRequest};
 use super::signal::Host;
 use super::state::ReplicatedState;
+use crate::base::time::Time;
 use crate::component::Context;
-use crate::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

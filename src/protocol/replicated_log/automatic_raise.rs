@@ -12,8 +12,8 @@ use super::level_raise::{LevelRaise, RaiseProgress};
 use super::proposals::Proposals;
 use super::replica::Replica;
 use super::signal::Host;
+use crate::base::time::Time;
 use crate::component::Context;
-use crate::time::Time;
 use std::time::Duration;
 
 /// Ticks between two steps.

@@ -15,8 +15,8 @@ use super::message::Room;
 use super::persist_queue::PersistQueue;
 use super::signal::Host;
 use super::snapshots::Snapshots;
+use crate::base::time::Time;
 use crate::component::{Context, DiskDone, DiskOp, Token};
-use crate::time::Time;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 

@@ -3,9 +3,9 @@
 use super::NAME;
 use super::proposals::{Proposal, Proposals, Proposer};
 use super::signal::Host;
-use crate::codec::Batch;
+use crate::base::codec::Batch;
+use crate::base::id::Kind;
 use crate::component::{Context, FailureReason, Target};
-use crate::id::Kind;
 use crate::protocol::delivery::progress::DeliveryProgress;
 
 /// The progress of each component that has broadcast.

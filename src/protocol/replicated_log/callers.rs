@@ -9,8 +9,8 @@ use super::reconfiguration::Reconfigurations;
 use super::signal::Host;
 use super::state::ReplicatedState;
 use super::{NO_ROOM, fence};
+use crate::base::error::CallError;
 use crate::component::Context;
-use crate::error::CallError;
 
 /// One machine for each kind of request. The component lends them to the replica.
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! The calls that a replica accepts from its own node.
 
 use super::entry::{IdempotencyKey, RequestKey};
-use crate::id::{Kind, NodeId};
+use crate::base::id::{Kind, NodeId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

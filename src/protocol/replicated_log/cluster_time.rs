@@ -11,9 +11,9 @@
 //!
 //! The last two are kept between the time that a majority has reached, and the time that a majority has not passed.
 
-use crate::id::NodeId;
-use crate::time::Time;
-use crate::words::duration;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
+use crate::base::words::duration;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -6,9 +6,9 @@ use super::calls::CompactLog;
 use super::persist_queue::PersistQueue;
 use super::signal::Host;
 use super::snapshots::Snapshots;
+use crate::base::error::CallError;
+use crate::base::time::Time;
 use crate::component::{Context, Reply};
-use crate::error::CallError;
-use crate::time::Time;
 use std::time::Duration;
 
 /// The wait for the last entries of the log. Without a majority, they are never applied.

@@ -40,14 +40,14 @@ use super::visit::Visit;
 use super::witness::Witness;
 use super::witness_file::Doubt;
 use super::{DISABLED, NAME, NEEDS_LEVEL, NO_MACHINE, REMOVED};
+use crate::base::error::{CallError, Fault};
+use crate::base::event::EventType;
+use crate::base::id::{Incarnation, Kind, NodeId};
 use crate::component::{
     Answers, AnyCall, Call, ClusterClaim, ClusterMet, Context, Input, Inspection, Lane, Manifest, NetComponent,
     PeerChange, Reply, RequestNumber, RequestState, RestartPolicy, RunMode, RunsTwice, StreamInput, StreamOp, To,
     Token,
 };
-use crate::error::{CallError, Fault};
-use crate::event::EventType;
-use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol::membership::RemovedFromLog;
 use crate::protocol::request::{ComponentRoute, HandlerReply};
 use bytes::Bytes;

@@ -9,8 +9,8 @@ use super::scrubber::Scrubber;
 use super::snapshots::Snapshots;
 use super::state::ReplicatedState;
 use super::{DAMAGED, NAME};
+use crate::base::words::size;
 use crate::component::Proof;
-use crate::words::size;
 
 /// Returns the worst finding about a replica whose disk has this `room`.
 pub(super) fn proof(

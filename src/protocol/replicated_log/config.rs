@@ -3,7 +3,7 @@
 use super::level::{LEVEL_MAX, LEVEL_MIN, Limits};
 use super::state_machine::StateMachine;
 use super::witness_file::FileFacts;
-use crate::id::Kind;
+use crate::base::id::Kind;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

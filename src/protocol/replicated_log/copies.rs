@@ -1,7 +1,7 @@
 //! Keeps copies of large proposals out of a leader's log. Proposers resend when the log is slow, and each copy would
 //! make it slower and fill the disks.
 
-use crate::id::{Incarnation, NodeId};
+use crate::base::id::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 
 /// Smaller copies cost little. The state skips them.
@@ -25,7 +25,7 @@ impl Copies {
 #[test]
 fn a_large_proposal_is_taken_again_only_if_it_has_overtaken_another() {
     let (mut copies, origin) =
-        (Copies::default(), Incarnation { node: NodeId(1), number: crate::id::IncarnationNumber(1) });
+        (Copies::default(), Incarnation { node: NodeId(1), number: crate::base::id::IncarnationNumber(1) });
     let admitted = [5, 6, 8, 6, 7, 8, 8].map(|number| copies.admit((origin, number), LARGE_BYTES, 5));
     assert_eq!(admitted, [false, true, true, false, true, true, false]);
 }

@@ -14,7 +14,7 @@ use super::members::ConfChange;
 use super::message::Standing;
 use super::state::{ReplicatedState, read_change};
 use super::wire::{EntryKind, WireEntry};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use std::collections::BTreeSet;
 
 /// See the module.

@@ -2,9 +2,9 @@
 
 use super::calls::{Propose, ProposeDated, ReadDate};
 use super::signal::Host;
+use crate::base::error::CallError;
+use crate::base::time::Time;
 use crate::component::{Context, Reply};
-use crate::error::CallError;
-use crate::time::Time;
 use std::collections::VecDeque;
 
 /// What a waiting call costs besides its command.

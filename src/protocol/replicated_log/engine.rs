@@ -13,7 +13,7 @@ use super::mix::mix;
 use super::roll_call::{RollCall, Round};
 use super::snapshot_meta::{GroupConfig, SnapshotMeta};
 use super::wire::{Fingerprint, LocalPosition, WireEntry, WireMessage};
-use crate::error::Fault;
+use crate::base::error::Fault;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry, HardState, Message, MessageType,
 };
@@ -215,7 +215,7 @@ impl Engine {
     pub(super) fn propose_change(&mut self, change: &ConfChange, level: u8) -> bool {
         let mut context = Vec::new();
         put_mark(&mut context, level);
-        crate::codec::put_head(&mut context, change);
+        crate::base::codec::put_head(&mut context, change);
         self.leads() && self.raw.propose_conf_change(context, change.to_raft()).is_ok()
     }
 

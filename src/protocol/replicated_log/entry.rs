@@ -2,8 +2,8 @@
 
 use super::level::{put_mark, take_mark};
 use super::mix::mix;
-use crate::codec::{put_head, take_head};
-use crate::id::{Incarnation, Kind};
+use crate::base::codec::{put_head, take_head};
+use crate::base::id::{Incarnation, Kind};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -114,4 +114,4 @@ impl EntryHeader {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(log_entry: EntryHeader);
+crate::base::codec::pinned::pinned!(log_entry: EntryHeader);

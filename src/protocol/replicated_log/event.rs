@@ -1,7 +1,7 @@
 //! Events of the replicated log.
 
-use crate::event::Event;
-use crate::id::NodeId;
+use crate::base::event::Event;
+use crate::base::id::NodeId;
 use std::collections::BTreeSet;
 
 /// The leader that this replica knows. The last event is retained.

@@ -1,8 +1,8 @@
 //! Commands that take effect only while a lock is held. The log checks the token, so this works for every machine.
 
 use super::calls::Propose;
-use crate::codec::{put_head, take_head};
-use crate::id::Kind;
+use crate::base::codec::{put_head, take_head};
+use crate::base::id::Kind;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -55,4 +55,4 @@ pub(super) fn unwrap(channel: Kind, body: &[u8]) -> Option<(Option<FencingToken>
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(log_fence: FencingToken);
+crate::base::codec::pinned::pinned!(log_fence: FencingToken);

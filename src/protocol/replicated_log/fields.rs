@@ -3,7 +3,7 @@
 //! Postcard writes the fields of a struct one after the other, and a list or a map as its length and its elements. So a
 //! function that names the fields in their order can run again for each part, and skip what it has read already.
 
-use crate::codec::{ENDS_EARLY, Undecodable, why_undecodable};
+use crate::base::codec::{ENDS_EARLY, Undecodable, why_undecodable};
 use serde::de::DeserializeOwned;
 
 /// How far a value is read.

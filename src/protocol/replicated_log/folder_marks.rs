@@ -144,7 +144,7 @@ impl FolderMarks {
                  limits. If they were higher, data is missing now, but not lost: stop all nodes, write the earlier \
                  value into replicated_log/{LIMITS} of each, and start them. If that file is right, run `nodewright \
                  upgrade --accept-limits`. Until then, writes wait, and the whole log is kept",
-                crate::words::counted(state.refused_for_room(), "write")
+                crate::base::words::counted(state.refused_for_room(), "write")
             );
             self.doubt = Some(doubt);
         }

@@ -12,8 +12,8 @@ use super::reconfiguration::ReconfigRequest;
 use super::signal::Host;
 use super::state::ReplicatedState;
 use super::witness::Witness;
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{Context, Lane, PeerRole, StartInfo, To, Zones};
-use crate::id::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 
 /// Version of the messages.

@@ -1,8 +1,8 @@
 //! The file `IDENTITY` contains the replica's random id and its node. So a node detects another node's directory, and
 //! an emptied directory becomes a new replica.
 
+use crate::base::id::NodeId;
 use crate::component::DiskOp;
-use crate::id::NodeId;
 
 /// The file in the log's directory that names the node and the replica.
 pub const IDENTITY: &str = "IDENTITY";

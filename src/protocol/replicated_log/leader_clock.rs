@@ -10,8 +10,8 @@
 //! for which the leader's message travelled, and never late (assumption: both clocks run
 //! at the same speed until the next message).
 
-use crate::id::Incarnation;
-use crate::time::Time;
+use crate::base::id::Incarnation;
+use crate::base::time::Time;
 
 /// The newest time that a leader sent to this node.
 pub(super) struct LeaderClock {
@@ -32,7 +32,7 @@ impl LeaderClock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::NodeId;
+    use crate::base::id::NodeId;
 
     #[test]
     fn a_deadline_is_never_later_in_the_leader_s_time() {

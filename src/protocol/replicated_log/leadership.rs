@@ -12,9 +12,9 @@ use super::proposal_batcher::ProposalBatcher;
 use super::proposals::Proposals;
 use super::signal::{Host, Timer};
 use super::state::ReplicatedState;
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::time::Time;
 use crate::component::{Context, Lane, To};
-use crate::id::{Incarnation, NodeId};
-use crate::time::Time;
 
 /// See the module.
 #[derive(Default)]

@@ -10,7 +10,7 @@
 //! know the lower levels.
 
 use super::mix::mix;
-use crate::id::Kind;
+use crate::base::id::Kind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -110,7 +110,7 @@ impl Rules {
 impl RuleChange {
     pub(super) fn encode(&self) -> bytes::Bytes {
         let mut out = Vec::new();
-        crate::codec::put_head(&mut out, self);
+        crate::base::codec::put_head(&mut out, self);
         out.into()
     }
 }
@@ -133,4 +133,4 @@ pub(super) fn difference<'a>(one: &'a Limits, other: &Limits) -> Option<(&'a str
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(log_rules: RuleChange, Rules);
+crate::base::codec::pinned::pinned!(log_rules: RuleChange, Rules);

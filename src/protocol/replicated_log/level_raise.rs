@@ -13,9 +13,9 @@ use super::level::{RuleChange, Rules};
 use super::message::{LogMessage, Readiness};
 use super::replica::Replica;
 use super::signal::Host;
+use crate::base::id::NodeId;
+use crate::base::words::{form, list};
 use crate::component::Context;
-use crate::id::NodeId;
-use crate::words::{form, list};
 use std::collections::BTreeMap;
 
 /// See the module.

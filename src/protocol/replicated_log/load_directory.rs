@@ -26,8 +26,8 @@ use super::state::SnapshotContent;
 use super::state_machine::LogId;
 use super::witness_file::{Record, WITNESS};
 use super::{MOVE_ASIDE, wal};
+use crate::base::id::NodeId;
 use crate::component::{DiskDone, DiskOp};
-use crate::id::NodeId;
 use std::collections::BTreeMap;
 use std::io;
 

@@ -3,8 +3,8 @@
 use super::event::LogMembers;
 use super::signal::Host;
 use super::state::ReplicatedState;
+use crate::base::id::NodeId;
 use crate::component::{Context, Crowd};
-use crate::id::NodeId;
 
 /// What was published last.
 #[derive(Default)]

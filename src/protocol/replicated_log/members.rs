@@ -7,7 +7,7 @@
 use super::level::{Limits, Rules};
 use super::mix::mix;
 use super::snapshot_meta::{GroupConfig, SnapshotMeta};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use crate::protocol::membership::{MemberSet, VoterEntry, VoterSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -178,7 +178,7 @@ impl ReplicaHello {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(log_members: ConfChange, VoterEntries);
+crate::base::codec::pinned::pinned!(log_members: ConfChange, VoterEntries);
 
 #[cfg(test)]
 mod tests {

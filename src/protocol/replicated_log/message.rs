@@ -4,9 +4,9 @@ use super::cluster_time::ClockReading;
 use super::members::{GroupMember, ReplicaHello};
 use super::reconfiguration::ReconfigRequest;
 use super::wire::{Fingerprint, WireMessage};
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::component::ClusterClaim;
-use crate::id::NodeId;
-use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -200,4 +200,4 @@ pub(super) enum Room {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(log_message: Message);
+crate::base::codec::pinned::pinned!(log_message: Message);

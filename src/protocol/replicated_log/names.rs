@@ -4,8 +4,8 @@
 //! It is no part of the replicated state, and may be lost.
 
 use super::signal::Host;
+use crate::base::id::NodeId;
 use crate::component::{Context, DiskOp, Token};
-use crate::id::NodeId;
 use std::collections::BTreeMap;
 
 pub(super) const NAMES: &str = "NAMES";

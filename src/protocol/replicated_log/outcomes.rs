@@ -19,7 +19,7 @@ use super::entry::{IdempotencyKey, RequestKey};
 use super::level::LEVEL_MAX;
 use super::mix::mix;
 use super::state_machine::LogId;
-use crate::time::Time;
+use crate::base::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -235,12 +235,12 @@ impl Outcomes {
     /// All periods, for a snapshot.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let periods: Vec<&Period> = self.periods.iter().map(|period| &**period).collect();
-        crate::codec::put_head(out, &periods);
+        crate::base::codec::put_head(out, &periods);
     }
 
     /// The table that [`Outcomes::encode`] wrote.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (periods, _) = crate::codec::take_head::<Vec<Period>>(bytes)?;
+        let (periods, _) = crate::base::codec::take_head::<Vec<Period>>(bytes)?;
         (1..=PERIODS)
             .contains(&periods.len())
             .then(|| Outcomes { periods: periods.into_iter().map(Arc::new).collect() })
@@ -271,7 +271,7 @@ impl PeriodClock {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(log_outcomes: Period, Outcome);
+crate::base::codec::pinned::pinned!(log_outcomes: Period, Outcome);
 
 #[cfg(test)]
 mod tests {

@@ -9,8 +9,8 @@ use super::record::WalRecord;
 use super::signal::Host;
 use super::wal::{DiskSubmit, Start, Wal};
 use super::wire::{WireEntry, WireMessage};
+use crate::base::time::Time;
 use crate::component::{Context, DiskDone, DiskOp, Token};
-use crate::time::Time;
 use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
@@ -172,7 +172,7 @@ impl PersistQueue {
         self.wal.push_round(hard, entries, must_sync);
         self.waiting.push_back((self.wal.wanted(), round));
         #[cfg(feature = "lab")]
-        if crate::invariants::are_watched() {
+        if crate::base::invariants::are_watched() {
             self.backed.retain(|(wanted, _)| *wanted > self.wal.durable());
             self.backed.extend(promises.into_iter().flatten().map(|promise| (self.wal.wanted(), promise)));
         }

@@ -1,7 +1,7 @@
 //! The bytes of a snapshot as a list of pieces. So a large state needs no large allocation, is not moved while it
 //! grows, and can be freed piece by piece. A piece can also be encoded only when it is taken.
 
-use crate::codec::{put_head, put_varint};
+use crate::base::codec::{put_head, put_varint};
 use bytes::{Buf, Bytes};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
@@ -115,7 +115,7 @@ impl Pieces {
         }
     }
 
-    /// Appends `item` behind its length, as [`put_item`](crate::codec::put_item) does, without a copy.
+    /// Appends `item` behind its length, as [`put_item`](crate::base::codec::put_item) does, without a copy.
     pub fn push_item(&mut self, item: Pieces) {
         self.put(|out| put_varint(out, item.len() as u64));
         self.append(item);
@@ -202,7 +202,7 @@ mod tests {
         item.write_all(&long).unwrap();
         item.put(|out| out.push(b'c'));
         all.push_item(item);
-        crate::codec::put_item(&mut expected, |out| out.extend([b"b", &shared[..], &long, b"c"].concat()));
+        crate::base::codec::put_item(&mut expected, |out| out.extend([b"b", &shared[..], &long, b"c"].concat()));
         assert_eq!(all.len(), expected.len());
         assert!(!shared.is_unique() && all.closed.iter().all(|piece| piece.clone().into_bytes().len() <= PIECE_BYTES));
         let mut taken = Vec::new();

@@ -15,9 +15,9 @@ use super::calls::Propose;
 use super::entry::{EntryHeader, NO_EFFECT, RequestKey};
 use super::level::RULES;
 use super::message::Room;
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
 use crate::component::Reply;
-use crate::id::{Incarnation, Kind};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -340,10 +340,10 @@ impl Proposals {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::id::NodeId;
     use crate::component::{ReplyTo, Token};
-    use crate::id::NodeId;
 
-    const ME: Incarnation = Incarnation { node: NodeId(1), number: crate::id::IncarnationNumber(1) };
+    const ME: Incarnation = Incarnation { node: NodeId(1), number: crate::base::id::IncarnationNumber(1) };
 
     fn call(token: u64, deadline: u64) -> Proposal {
         let reply_to = ReplyTo { component: ReplyTo::USER, token: Token(token) };

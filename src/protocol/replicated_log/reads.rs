@@ -12,9 +12,9 @@
 use super::calls::{Consistency, Query};
 use super::entry::IdempotencyKey;
 use super::visit::Visitor;
+use crate::base::id::Kind;
+use crate::base::time::Time;
 use crate::component::Reply;
-use crate::id::Kind;
-use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
 

@@ -158,7 +158,7 @@ fn find(bytes: &[u8], wanted: &[u8; 8]) -> Option<usize> {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(log_segment: SegmentHeader);
+crate::base::codec::pinned::pinned!(log_segment: SegmentHeader);
 
 #[cfg(test)]
 mod tests {

@@ -18,8 +18,8 @@ use super::identity::{IDENTITY, write_identity};
 use super::load_directory::{Damage, SNAPSHOTS};
 use super::signal::{Halt, Host};
 use super::{DAMAGED, NAME, wal};
+use crate::base::error::Fault;
 use crate::component::{Context, DiskDone, DiskOp};
-use crate::error::Fault;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 

@@ -53,11 +53,11 @@ use super::turn::Turn;
 use super::wal::Start;
 use super::wire::{EntryKind, WireEntry, WireMessage};
 use super::witness::OwnView;
+use crate::base::error::Fault;
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{
     ClusterClaim, Context, DiskDone, DiskOp, Inspection, Lane, Reply, StreamId, StreamInput, To, Token,
 };
-use crate::error::Fault;
-use crate::id::{Incarnation, NodeId};
 use bytes::Bytes;
 use std::io;
 

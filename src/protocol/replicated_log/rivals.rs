@@ -13,10 +13,10 @@
 
 use super::FENCED;
 use super::signal::{Halt, Host};
+use crate::base::error::Fault;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::component::{ClusterClaim, ClusterMet, Context, DiskOp, Token};
-use crate::error::Fault;
-use crate::id::NodeId;
-use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -5,8 +5,8 @@ use super::calls::{ClientRequest, Propose};
 use super::level_status::LevelStatus;
 use super::message::Message;
 use super::pieces::Pieces;
+use crate::base::error::{CallError, Fault};
 use crate::component::{NetComponent, Reply, Token};
-use crate::error::{CallError, Fault};
 use bytes::Bytes;
 
 /// The component, as its machines see it. So a machine causes effects without importing the component.

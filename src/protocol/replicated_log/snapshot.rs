@@ -13,7 +13,7 @@ use super::pieces::Pieces;
 use super::snapshot_meta::SnapshotMeta;
 use super::state::SnapshotContent;
 use super::state_reader::StateReader;
-use crate::codec::{put_head, put_item};
+use crate::base::codec::{put_head, put_item};
 use bytes::Bytes;
 
 const MAGIC: &[u8; 8] = b"NWSNAP1\n";

@@ -88,4 +88,4 @@ impl SnapshotMeta {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(log_snapshot_meta: SnapshotMeta);
+crate::base::codec::pinned::pinned!(log_snapshot_meta: SnapshotMeta);

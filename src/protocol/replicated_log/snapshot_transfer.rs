@@ -19,8 +19,8 @@ use super::snapshot::Decoder;
 use super::snapshot_meta::SnapshotMeta;
 use super::state::SnapshotContent;
 use super::wire::WireMessage;
+use crate::base::id::Incarnation;
 use crate::component::{Context, DiskDone, DiskOp, StreamId, StreamInput, StreamOp, Token};
-use crate::id::Incarnation;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
@@ -145,7 +145,7 @@ impl SnapshotTransfers {
         log::info!(target: "nodewright::replicated_log", "sending the snapshot at index {index} to {}", incarnation.node);
         self.counts.0 += 1;
         let mut head = vec![0; 4];
-        crate::codec::put_head(&mut head, &LogMessage::Engine(group, message));
+        crate::base::codec::put_head(&mut head, &LogMessage::Engine(group, message));
         let length = (head.len() - 4) as u32;
         head[..4].copy_from_slice(&length.to_le_bytes());
         let (left, file, checker) = (head.into(), FilePosition::At(0), Decoder::default());
@@ -307,7 +307,7 @@ impl SnapshotTransfers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::NodeId;
+    use crate::base::id::NodeId;
 
     #[test]
     fn a_snapshot_larger_than_1_gib_is_received() {

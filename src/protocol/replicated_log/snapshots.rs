@@ -17,8 +17,8 @@ use super::snapshot_meta::SnapshotMeta;
 use super::snapshot_transfer::SnapshotTransfers;
 use super::state::ReplicatedState;
 use super::wire::WireEntry;
+use crate::base::error::Fault;
 use crate::component::{Context, DiskDone, DiskOp, Token};
-use crate::error::Fault;
 use std::io;
 
 /// See the module.

@@ -23,9 +23,9 @@ use super::pieces::Pieces;
 use super::snapshot_meta::{GroupConfig, SnapshotMeta};
 use super::state_machine::{LogId, MachineReader, QueryOutcome, SnapshotWork, StateMachine};
 use super::wire::WireEntry;
-use crate::codec::{Batch, Items, put_head, put_item, take_head};
+use crate::base::codec::{Batch, Items, put_head, put_item, take_head};
+use crate::base::id::{Incarnation, IncarnationNumber, Kind, NodeId};
 use crate::component::ClusterClaim;
-use crate::id::{Incarnation, IncarnationNumber, Kind, NodeId};
 use crate::protocol::membership::MemberSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -520,7 +520,7 @@ impl ReplicatedState {
 
     #[cfg(feature = "lab")]
     pub(super) fn check_invariants(&self) {
-        if crate::invariants::are_watched() {
+        if crate::base::invariants::are_watched() {
             self.machines.values().for_each(|machine| machine.check_invariants());
         }
     }
@@ -688,7 +688,7 @@ pub(super) fn undecodable(index: u64) -> String {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(log_snapshot_head: SnapshotHead);
+crate::base::codec::pinned::pinned!(log_snapshot_head: SnapshotHead);
 
 /// Decodes a change of the members. The engine's own change, which leaves a joint configuration, is empty.
 pub(super) fn decode_change(entry: &WireEntry, state: &ReplicatedState) -> Result<Option<ConfChange>, String> {

@@ -11,8 +11,8 @@ use super::snapshot_meta::SnapshotMeta;
 use super::state::ReplicatedState;
 use super::state_machine::StateMachine;
 use super::state_reader::StateReader;
+use crate::base::id::{Kind, NodeId};
 use crate::component::DiskOp;
-use crate::id::{Kind, NodeId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use super::fence::FencingToken;
 use super::pieces::Pieces;
-use crate::codec::Items;
+use crate::base::codec::Items;
 use crate::component::Typed;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -211,7 +211,7 @@ pub trait StateMachine: Typed + Send {
     /// [`StateMachine::apply`].
     fn hash(&self) -> u64;
 
-    /// Checks the [invariants](crate::invariants) that need a pass over the whole state.
+    /// Checks the [invariants](crate::base::invariants) that need a pass over the whole state.
     #[cfg(feature = "lab")]
     fn check_invariants(&self) {}
 

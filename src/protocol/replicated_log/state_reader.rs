@@ -10,8 +10,8 @@
 use super::config::Config;
 use super::snapshot_meta::SnapshotMeta;
 use super::state::{OUTCOMES, SectionReader, SnapshotContent, head_length};
-use crate::codec::{take_head, take_varint};
-use crate::id::Kind;
+use crate::base::codec::{take_head, take_varint};
+use crate::base::id::Kind;
 use bytes::Bytes;
 
 /// A head that does not decode from so many bytes never will. The first release kept 4 MiB of replies there.

@@ -13,9 +13,9 @@ use super::level::{Limits, RULES, RuleChange, Rules};
 use super::level_raise::{LevelRaise, RaiseProgress};
 use super::replica::Replica;
 use super::signal::{Host, Signal};
+use crate::base::error::CallError;
+use crate::base::time::Time;
 use crate::component::{Context, Reply};
-use crate::error::CallError;
-use crate::time::Time;
 use std::time::Duration;
 
 /// How long the members may take for a step.

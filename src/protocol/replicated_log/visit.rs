@@ -5,9 +5,9 @@ use super::message::QueryReply;
 use super::state::ReplicatedState;
 use super::state_image::StateImage;
 use super::state_machine::{QueryOutcome, StateMachine};
+use crate::base::error::CallError;
+use crate::base::id::Kind;
 use crate::component::with_type;
-use crate::error::CallError;
-use crate::id::Kind;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -1,6 +1,6 @@
 //! Commands, queries and replies of the map, as they are encoded for the log.
 
-use crate::error::Effect;
+use crate::base::error::Effect;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -216,4 +216,4 @@ pub enum MapChanges {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(map: Transaction, TxnOutcome);
+crate::base::codec::pinned::pinned!(map: Transaction, TxnOutcome);

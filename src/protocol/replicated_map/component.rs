@@ -9,14 +9,14 @@ use super::lease_keeper::LeaseKeeper;
 use super::lease_relay::{RelayMessage, RelayServer};
 use super::lease_signal::{Host, LeaseSignal, proposal};
 use super::{CHANNEL, NAME};
-use crate::codec::take_head;
+use crate::base::codec::take_head;
+use crate::base::error::{CallError, Fault};
+use crate::base::event::EventType;
+use crate::base::id::Incarnation;
 use crate::component::{
     Answers, Call, Context, Crowd, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, Reply,
     RestartPolicy, RunMode,
 };
-use crate::error::{CallError, Fault};
-use crate::event::EventType;
-use crate::id::Incarnation;
 use crate::protocol::replicated_log::{self as log, Consistency, FencingToken, ProposalReply, QueryReply};
 use bytes::Bytes;
 use serde::Serialize;

@@ -1,8 +1,8 @@
 //! The calls with which a component takes, uses and gives up a lease.
 
 use super::command::{KEY_BYTES_MAX, Transaction};
+use crate::base::time::Time;
 use crate::protocol::replicated_log::FencingToken;
-use crate::time::Time;
 use bytes::Bytes;
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The commands for leases and their replies, as they are encoded for the log.
 
 use super::command::Transaction;
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -73,4 +73,4 @@ pub(super) struct ListedLease {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(map_leases: LeaseCommand, GrantOutcome);
+crate::base::codec::pinned::pinned!(map_leases: LeaseCommand, GrantOutcome);

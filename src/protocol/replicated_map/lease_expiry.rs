@@ -8,10 +8,10 @@ use super::CHANNEL;
 use super::command::MapQuery;
 use super::lease_command::{LeaseCommand, LeaseList, ListedLease};
 use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, propose};
+use crate::base::id::Incarnation;
+use crate::base::time::Time;
 use crate::component::Context;
-use crate::id::Incarnation;
 use crate::protocol::replicated_log::{Consistency, Query};
-use crate::time::Time;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

@@ -12,9 +12,9 @@ use super::lease_relay::RelayClient;
 use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, Proposed, proposal, propose, renewed_ids};
 use super::lease_table::LEASES_MAX;
 use super::stray_leases::{SWEEP_PERIOD, StrayLeases};
+use crate::base::error::CallError;
+use crate::base::time::Time;
 use crate::component::{Context, Crowd, Reply};
-use crate::error::CallError;
-use crate::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -11,10 +11,10 @@
 use super::lease_command::LeaseCommand;
 use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, Proposed, propose, renewed_ids};
 use super::lease_table::LEASES_MAX;
-use crate::codec::put_head;
+use crate::base::codec::put_head;
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::time::Time;
 use crate::component::{Context, Crowd, Lane, To};
-use crate::id::{Incarnation, NodeId};
-use crate::time::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -139,4 +139,4 @@ impl RelayServer {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(map_lease_relay: RelayMessage);
+crate::base::codec::pinned::pinned!(map_lease_relay: RelayMessage);

@@ -3,10 +3,10 @@
 use super::CHANNEL;
 use super::lease_calls::ReleaseLease;
 use super::lease_command::LeaseCommand;
+use crate::base::error::CallError;
+use crate::base::time::Time;
 use crate::component::{Context, NetComponent, Reply};
-use crate::error::CallError;
 use crate::protocol::replicated_log::{ProposalReply, Propose, QueryReply};
-use crate::time::Time;
 use std::time::Duration;
 
 /// Timeout of a renewal and of an expiry. They are repeated afterwards.

@@ -4,7 +4,7 @@
 //! served in the order of the log, and each holder has a higher id than all holders before it.
 
 use super::lease_command::{GrantOutcome, LEASE_LEVEL, LeaseList, ListedLease};
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -190,4 +190,4 @@ fn hash(row: &impl Serialize) -> u64 {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(map_lease_snapshot: StoredLeases);
+crate::base::codec::pinned::pinned!(map_lease_snapshot: StoredLeases);

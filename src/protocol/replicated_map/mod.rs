@@ -36,7 +36,7 @@ mod lease_table;
 mod stray_leases;
 mod table;
 
-use crate::id::Kind;
+use crate::base::id::Kind;
 
 pub use command::{
     Condition, KEY_BYTES_MAX, KeyChange, KeyPage, KeyValue, MapChanges, MapQuery, OPERATIONS_MAX, Operation,

@@ -1,7 +1,7 @@
 //! Finds the leases of this incarnation that nobody holds: the answer to their grant was lost, or their release has failed.
 //! They would keep their locks for the whole time to live.
 
-use crate::time::Time;
+use crate::base::time::Time;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

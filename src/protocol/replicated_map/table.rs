@@ -5,7 +5,7 @@ use super::command::{
 };
 use super::lease_command::LeaseCommand;
 use super::lease_table::LeaseTable;
-use crate::codec::{item_length, put_head, put_item};
+use crate::base::codec::{item_length, put_head, put_item};
 use crate::protocol::replicated_log::{
     FencingToken, LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork, StateMachine, read_items,
 };

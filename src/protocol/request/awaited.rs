@@ -1,8 +1,8 @@
 //! Requests that wait for their receiver to connect for the first time.
 
 use super::{Addressee, PatientRequest};
+use crate::base::id::NodeId;
 use crate::component::{Members, PeerRole, Reply, StartInfo};
-use crate::id::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

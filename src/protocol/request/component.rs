@@ -8,13 +8,13 @@ use super::{
     Addressee, Config, Message, OutgoingRequest, PatientRequest, Register, ReplyStatus, Request, RequestTarget,
     lane_for,
 };
+use crate::base::error::{CallError, Fault};
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
 use crate::component::{
     Answers, Context, Input, Inspection, Manifest, Members, NetComponent, PeerChange, PeerRole, RemoteCaller, Reply,
     RestartPolicy, RunMode, To,
 };
-use crate::error::{CallError, Fault};
-use crate::id::{Incarnation, Kind};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Configuration of the request component.
 
 use super::{HandlerReply, Request};
+use crate::base::id::Kind;
 use crate::component::AnyCall;
-use crate::id::Kind;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct ComponentRoute {
     /// The component.
     pub component: Kind,
     /// Converts a request into a call. The call's `Reply` is [`HandlerReply`], and its `Error` is
-    /// [`CallError`](crate::error::CallError).
+    /// [`CallError`](crate::base::error::CallError).
     pub wrap: fn(Request) -> AnyCall,
 }
 

@@ -1,9 +1,9 @@
 //! The wire format of requests and replies, used by both nodes and clients.
 
 use super::Params;
-use crate::codec;
+use crate::base::codec;
+use crate::base::id::Kind;
 use crate::component::Lane;
-use crate::id::Kind;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -83,7 +83,7 @@ pub fn lane_for(body_bytes: usize) -> Lane {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(request: Message);
+crate::base::codec::pinned::pinned!(request: Message);
 
 #[cfg(test)]
 mod tests {

@@ -27,9 +27,9 @@ pub use component::{DeadlineTimer, Requests};
 pub use config::{ComponentRoute, Config, InlineHandler, RequestHandler};
 pub use message::{Message, ReplyStatus, lane_for};
 
+use crate::base::error::CallError;
+use crate::base::id::{Incarnation, Kind, NodeId};
 use crate::component::Call;
-use crate::error::CallError;
-use crate::id::{Incarnation, Kind, NodeId};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;

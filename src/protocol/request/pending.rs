@@ -1,9 +1,9 @@
 //! Requests that wait for an answer, in the order of their deadlines.
 
 use super::OutgoingRequest;
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
 use crate::component::{Lane, Reply};
-use crate::id::{Incarnation, Kind};
-use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,7 +12,7 @@ fn incarnation(node: u64, incarnation_number: u64) -> Incarnation {
 }
 
 const fn beta() -> Incarnation {
-    Incarnation { node: NodeId(2), number: crate::id::IncarnationNumber(1) }
+    Incarnation { node: NodeId(2), number: crate::base::id::IncarnationNumber(1) }
 }
 
 fn ask(name: &str) -> OutgoingRequest {

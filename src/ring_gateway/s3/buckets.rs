@@ -7,7 +7,7 @@ use super::request::{Bucket, ROOT, S3Request};
 use super::response::{Response, empty, of_xml, owner, timestamp};
 use super::store::Store;
 use super::xml::Xml;
-use crate::access_key::Right;
+use crate::base::access_key::Right;
 use crate::service::ring::catalog::ListEntry;
 use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::{ExpectedVersion, RingRequest};

@@ -8,7 +8,7 @@ use super::request::{Bucket, S3Request};
 use super::response::{Response, empty, of_xml};
 use super::store::Store;
 use super::xml::{Element, Xml, malformed};
-use crate::access_key::Right;
+use crate::base::access_key::Right;
 use crate::service::ring::name::{FileName, NAME_BYTES_MAX};
 use crate::service::ring::text::{ExpectedVersion, RingRequest};
 use hyper::StatusCode;

@@ -1,6 +1,6 @@
 //! Errors, with the codes that S3 clients know.
 
-use crate::error::Effect;
+use crate::base::error::Effect;
 use crate::service::ring::catalog::Refusal;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::reply::ErrorCode;

@@ -2,7 +2,7 @@
 
 use super::error::{S3Error, S3Result};
 use super::request::S3Request;
-use crate::http::server::meaning::{self, OtherMeaning, is_in};
+use crate::web::server::meaning::{self, OtherMeaning, is_in};
 use hyper::header::HeaderMap;
 use hyper::{Method, StatusCode};
 

@@ -2,8 +2,8 @@
 
 use super::error::{S3Error, S3Result};
 use super::hosts::{HostName, bucket_in};
+use crate::base::words::percent_encoded;
 use crate::service::ring::name::{FileName, NameError, percent_decode};
-use crate::words::percent_encoded;
 use hyper::Method;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
@@ -215,7 +215,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Reads a request line without its version, and headers.
-    pub(in super::super) fn request(line: &str, headers: &[(&str, &str)]) -> S3Result<S3Request> {
+    pub(in crate::ring_gateway::s3) fn request(line: &str, headers: &[(&str, &str)]) -> S3Result<S3Request> {
         let (method, uri) = line.split_once(' ').unwrap();
         let head = hyper::Request::builder().method(method).uri(uri);
         let head = headers.iter().fold(head, |head, (name, value)| head.header(*name, *value));

@@ -5,8 +5,8 @@
 
 use super::error::{S3Error, S3Result};
 use super::request::{S3Request, encoded_path};
-use crate::access_key::{SignatureVersion, is_same_secret};
-use crate::words::percent_encoded;
+use crate::base::access_key::{SignatureVersion, is_same_secret};
+use crate::base::words::percent_encoded;
 use data_encoding::{BASE64, HEXLOWER};
 use ring::digest::{SHA256, digest};
 use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY, HMAC_SHA256};
@@ -262,7 +262,7 @@ pub(super) mod tests {
     const HOST: (&str, &str) = ("host", "examplebucket.s3.amazonaws.com");
 
     /// Returns the signer of a body whose request has this signature.
-    pub(in super::super) fn signer(seed: &str) -> ChunkSigner {
+    pub(in crate::ring_gateway::s3) fn signer(seed: &str) -> ChunkSigner {
         let scope = CREDENTIAL.split_once('/').unwrap().1;
         let key = key_of_scope(format!("AWS4{SECRET}").as_bytes(), scope);
         ChunkSigner { key, scope: format!("{STAMP}\n{scope}"), previous: seed.into() }

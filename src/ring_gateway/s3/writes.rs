@@ -10,11 +10,11 @@ use super::request::{Object, S3Request};
 use super::response::{Response, empty, timestamp};
 use super::store::Store;
 use super::xml::Xml;
-use crate::access_key::Right;
-use crate::http::server::auth::since_1970;
+use crate::base::access_key::Right;
 use crate::service::ring::catalog::{Description, Labels};
 use crate::service::ring::text::json::{JsonRequest, LabelledPush, PushTarget};
 use crate::service::ring::text::{ClientError, ExpectedVersion};
+use crate::web::server::auth::since_1970;
 use hyper::{StatusCode, header};
 
 /// The bucket of a longer object is checked before the body, too.

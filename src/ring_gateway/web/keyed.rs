@@ -3,9 +3,9 @@
 use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
 use super::routes;
-use crate::http::server::auth::AccessError;
-use crate::http::server::connections::AcceptedConnection;
 use crate::service::ring::text::ClientError;
+use crate::web::server::auth::AccessError;
+use crate::web::server::connections::AcceptedConnection;
 use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::BodyExt;

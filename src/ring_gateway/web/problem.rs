@@ -1,12 +1,12 @@
 //! Error responses in JSON.
 
 use super::super::bodies::{ResponseBody, json};
-use crate::access_key;
-use crate::error::Effect;
-use crate::http::server::auth::AccessError;
-use crate::http::server::meaning::OtherMeaning;
+use crate::base::access_key;
+use crate::base::error::Effect;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::reply::ErrorCode;
+use crate::web::server::auth::AccessError;
+use crate::web::server::meaning::OtherMeaning;
 use hyper::{Response, StatusCode, header};
 use serde_json::json;
 

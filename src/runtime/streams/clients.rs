@@ -9,10 +9,10 @@
 use super::super::active_incarnation::ActiveIncarnation;
 use super::super::counters::count;
 use super::{StreamEnd, StreamKey, StreamMap};
+use crate::base::connection_limit::ConnectionId;
+use crate::base::id::Kind;
 use crate::component::{StreamInput, StreamOp};
-use crate::connection_limit::ConnectionId;
-use crate::id::Kind;
-use crate::transport::{ClientConnection, PlainBytes, send_at_once};
+use crate::runtime::transport::{ClientConnection, PlainBytes, send_at_once};
 use bytes::{Buf, Bytes};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};

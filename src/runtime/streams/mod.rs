@@ -24,9 +24,9 @@ pub(super) use peers::STREAM;
 
 use super::active_incarnation::ActiveIncarnation;
 use super::outbox::tag;
+use crate::base::connection_limit::ConnectionLimit;
+use crate::base::id::{Incarnation, Kind};
 use crate::component::{ErasedInput, StreamId, StreamInput, StreamOp};
-use crate::connection_limit::ConnectionLimit;
-use crate::id::{Incarnation, Kind};
 use clients::ClientEnd;
 use files::FileEnd;
 use peers::PeerEnd;

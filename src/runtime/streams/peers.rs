@@ -13,9 +13,9 @@
 use super::super::active_incarnation::ActiveIncarnation;
 use super::super::counters::count;
 use super::{CHUNK_BYTES, StreamEnd, StreamKey, StreamMap};
-use crate::codec::{self, Items};
+use crate::base::codec::{self, Items};
+use crate::base::id::{Incarnation, Kind};
 use crate::component::{Lane, StreamInput, StreamOp, To};
-use crate::id::{Incarnation, Kind};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -213,4 +213,4 @@ impl ActiveIncarnation {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(stream: StreamHeader);
+crate::base::codec::pinned::pinned!(stream: StreamHeader);

@@ -1,10 +1,10 @@
 //! Order, calls, timers, events, jobs, stop.
 
 use super::*;
-use crate::codec::BatchBuilder;
+use crate::base::codec::BatchBuilder;
+use crate::base::error::CallError;
+use crate::base::event::{AnyEvent, Event, EventType};
 use crate::component::Target;
-use crate::error::CallError;
-use crate::event::{AnyEvent, Event, EventType};
 use std::sync::{Arc, Mutex};
 
 /// Values that components observed, in order.
@@ -498,7 +498,8 @@ fn inspect_and_explain_ask_all_components() {
     let handle = started(vec![little(named("one"), quiet), little(named("two"), quiet)]);
     let names: Vec<_> = handle.inspect().into_iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["one", "two"]);
-    let message = crate::id::MessageId { origin: handle.incarnation(), delivery: Kind::of("one"), batch: 1, index: 0 };
+    let message =
+        crate::base::id::MessageId { origin: handle.incarnation(), delivery: Kind::of("one"), batch: 1, index: 0 };
     assert!(handle.explain(message).is_empty());
     handle.stop();
     assert!(handle.inspect().is_empty());
@@ -541,7 +542,7 @@ fn a_consumer_shows_its_progress_to_each_delivery() {
                     let mut batch = BatchBuilder::default();
                     batch.push(|out| out.push(1));
                     let (via, batch) = (Kind::of("waiting"), batch.take().expect("one message"));
-                    let id = crate::id::MessageId { origin: cx.me(), delivery: via, batch: 1, index: 0 };
+                    let id = crate::base::id::MessageId { origin: cx.me(), delivery: via, batch: 1, index: 0 };
                     let stamp = crate::component::Timestamps::default();
                     cx.deliver(Kind::of("eater"), crate::component::DeliveredBatch { id, via, stamp, batch });
                 }

@@ -1,11 +1,11 @@
 //! Components that panic.
 
 use super::*;
-use crate::codec::BatchBuilder;
+use crate::base::codec::BatchBuilder;
+use crate::base::error::CallError;
+use crate::base::event::EventType;
+use crate::base::id::MessageId;
 use crate::component::{DeliveredBatch, Progress, Target, Timestamps};
-use crate::error::CallError;
-use crate::event::EventType;
-use crate::id::MessageId;
 use std::sync::{Arc, Mutex};
 
 /// Adds up the numbers in its calls and replies with the sum. Panics on 13.

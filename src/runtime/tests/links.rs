@@ -1,9 +1,9 @@
 //! Nodes in one process, connected over loopback.
 
 use super::*;
+use crate::base::id::Incarnation;
 use crate::component::{Lane, PeerChange, To};
-use crate::id::Incarnation;
-use crate::transport::{self, Disconnect, PeerAddr};
+use crate::runtime::transport::{self, Disconnect, PeerAddr};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 

@@ -10,11 +10,11 @@ mod streams;
 mod tasks;
 
 use super::*;
+use crate::base::error::{CallError, Fault};
+use crate::base::id::Kind;
 use crate::component::{
     Answers, AnyCall, Call, Context, ErasedInput, Factory, Input, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
 };
-use crate::error::{CallError, Fault};
-use crate::id::Kind;
 use std::time::{Duration, Instant};
 
 /// Timeout for events that a test expects.

@@ -3,9 +3,9 @@
 use super::disk::Directory;
 use super::links::mesh_of;
 use super::*;
+use crate::base::id::Incarnation;
 use crate::component::{PeerChange, StreamId, StreamInput, StreamOp};
-use crate::id::Incarnation;
-use crate::transport;
+use crate::runtime::transport;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Mutex};
@@ -208,7 +208,7 @@ fn a_stream_reaches_a_peer_whole_though_connections_are_cut() {
     until("the stream's end", || {
         if cuts < 5 && look(&saw[1]).bytes > cuts * BYTES / 6 {
             cuts += 1;
-            nodes[1].links().expect("linked").disconnect(crate::transport::Disconnect::All);
+            nodes[1].links().expect("linked").disconnect(crate::runtime::transport::Disconnect::All);
         }
         look(&saw[1]).finished
     });

@@ -11,8 +11,8 @@ use super::query::lean::LeanValue;
 use super::query::text::WantedFields;
 use super::store_query::CollectionStats;
 use super::work::BUILD_BYTES;
-use crate::lifetime::MARGIN;
-use crate::shared_tree::SharedTree;
+use crate::base::lifetime::MARGIN;
+use crate::base::shared_tree::SharedTree;
 
 use std::borrow::Cow;
 use std::sync::Arc;

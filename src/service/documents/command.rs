@@ -376,4 +376,4 @@ fn check_name_with(name: &str, is_letter: fn(char) -> bool) -> Result<(), StoreE
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(documents_outcome: CommandOutcome);
+crate::base::codec::pinned::pinned!(documents_outcome: CommandOutcome);

@@ -16,15 +16,15 @@ use super::replies::{
 use super::store::DocumentState;
 use super::store_query::{MaintenanceNeeded, QueryAnswer, StoreQuery, WatchQuery};
 use super::upload::UploadQueue;
+use crate::base::error::{CallError, Fault};
+use crate::base::event::EventType;
+use crate::base::id::{Incarnation, Kind};
+use crate::base::lifetime::{Measured, Stopwatch};
+use crate::base::time::Time;
 use crate::component::{
     Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
 };
-use crate::error::{CallError, Fault};
-use crate::event::EventType;
-use crate::id::{Incarnation, Kind};
-use crate::lifetime::{Measured, Stopwatch};
 use crate::protocol::replicated_log::{self as log, Consistency, DisksFull, FencingToken, LogLeader, RequestKey};
-use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
 

@@ -165,4 +165,4 @@ impl PinnedStates {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(documents_cursor: Cursor);
+crate::base::codec::pinned::pinned!(documents_cursor: Cursor);

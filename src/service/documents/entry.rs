@@ -6,7 +6,7 @@ use super::encoding::{encoded, encoded_size};
 use super::error::StoreError;
 use super::query;
 use super::store_query::Matched;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -230,4 +230,4 @@ fn check_size(what: &str, bytes: usize, max: usize) -> Result<(), StoreError> {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(documents_entry: StoreEntry);
+crate::base::codec::pinned::pinned!(documents_entry: StoreEntry);

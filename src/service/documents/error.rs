@@ -1,7 +1,7 @@
 //! Errors of the document store, and whether a failed request took effect.
 
 use super::query::{PatchError, QueryError};
-use crate::error::{CallError, Effect};
+use crate::base::error::{CallError, Effect};
 use crate::protocol::replicated_log::{KEY_REUSED, KEY_SUPERSEDED, REPLY_LOST};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -15,7 +15,7 @@ use super::query::Path;
 use super::query::lean::Lean;
 use super::query::order::encode_text;
 use super::store_query::{IndexState, IndexStats};
-use crate::shared_tree::SharedTree;
+use crate::base::shared_tree::SharedTree;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

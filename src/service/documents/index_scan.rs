@@ -6,7 +6,7 @@
 
 use super::query::order::{BEYOND, after, encoded_len};
 use super::query::{Direction, Range};
-use crate::shared_tree::SharedTree;
+use crate::base::shared_tree::SharedTree;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 

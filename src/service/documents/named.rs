@@ -5,9 +5,9 @@ use super::calls::{RunCommand, RunQuery};
 use super::command::{CollectionOptions, StoreCommand};
 use super::error::{DocumentError, StoreError};
 use super::store_query::{StoreQuery, StoreStats};
+use crate::base::time::Time;
 use crate::component::Reply;
 use crate::protocol::replicated_log::Consistency;
-use crate::time::Time;
 use std::collections::VecDeque;
 
 /// Maximum number of waiting calls; further calls are processed immediately.

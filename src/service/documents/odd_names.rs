@@ -4,7 +4,7 @@
 
 use super::document::Document;
 use super::query::text::names;
-use crate::shared_tree::SharedTree;
+use crate::base::shared_tree::SharedTree;
 use serde_json::Value;
 
 /// Only so many names of a document are read: as many as a table has columns. This bounds the work of a write.

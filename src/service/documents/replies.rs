@@ -3,7 +3,7 @@
 use super::command::{CommandOutcome, CommandResult};
 use super::error::{DocumentError, StoreError};
 use super::store_query::{IndexState, QueryAnswer};
-use crate::error::CallError;
+use crate::base::error::CallError;
 use crate::protocol::replicated_log::{self as log, Consistency};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

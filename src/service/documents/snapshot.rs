@@ -9,9 +9,9 @@ use super::document_key::DocumentKey;
 use super::encoding::encoded_size;
 use super::index::{BuildProgress, Index};
 use super::upload::StagedUploads;
-use crate::codec::{Items, item_length, put_head, put_item, put_varint};
+use crate::base::codec::{Items, item_length, put_head, put_item, put_varint};
+use crate::base::shared_tree::{Leaf, SharedTree};
 use crate::protocol::replicated_log::Pieces;
-use crate::shared_tree::{Leaf, SharedTree};
 use serde::{Deserialize, Serialize};
 use std::hint::black_box;
 use std::ops::Range;
@@ -260,7 +260,7 @@ fn told(store: &SnapshotContent, index: u64, collection: String, what: SnapshotC
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(documents_snapshot: SnapshotItem);
+crate::base::codec::pinned::pinned!(documents_snapshot: SnapshotItem);
 
 #[cfg(test)]
 mod tests {

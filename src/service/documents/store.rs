@@ -20,7 +20,7 @@ use super::store_query::{QueryAnswer, StoreQuery};
 use super::transaction::Transaction;
 use super::upload::StagedUploads;
 use super::work::{WRITE_BYTES_MAX, Work};
-use crate::lifetime;
+use crate::base::lifetime;
 use crate::protocol::replicated_log::{
     LogId, MachineReader, Preparation, QueryOutcome, SnapshotWork, StateMachine, read_items,
 };
@@ -41,7 +41,7 @@ pub struct DocumentState {
     /// Size of all collections in bytes, as counted against the budget.
     pub(super) bytes: u64,
     pub(super) history: ChangeLog,
-    /// The clock by which documents expire, in milliseconds. See [`crate::lifetime`].
+    /// The clock by which documents expire, in milliseconds. See [`crate::base::lifetime`].
     pub(super) clock: u64,
     /// Bytes written since this state was created or restored. Measures the age of pins.
     pub(super) written: u64,

@@ -5,7 +5,7 @@ use super::document::Document;
 use super::error::StoreError;
 use super::json;
 use super::query::text::{elements, members};
-use crate::encoding::{check_json, try_json};
+use crate::base::encoding::{check_json, try_json};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::borrow::Borrow;

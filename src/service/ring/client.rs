@@ -9,7 +9,7 @@ use super::text::client_replies::{FileRow, ListLine, OK, RangeHeader, accepted};
 use super::text::json::JsonRequest;
 use super::text::reply::ErrorCode;
 use super::text::{ClientError, RingRequest};
-use crate::error::Effect;
+use crate::base::error::Effect;
 use std::fmt::Display;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The ids of pushes and of their parts. An id is never used twice.
 
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -32,7 +32,7 @@ impl PushId {
     /// Parses the output of [`PushId::upload_id`].
     pub(crate) fn from_upload_id(text: &str) -> Option<Self> {
         let number = |at: usize| u64::from_str_radix(text.get(16 * at..16 * at + 16)?, 16).ok();
-        let incarnation = Incarnation::new(crate::id::NodeId(number(0)?), number(1)?);
+        let incarnation = Incarnation::new(crate::base::id::NodeId(number(0)?), number(1)?);
         Some(PushId { incarnation, number: number(2)? }).filter(|id| id.upload_id() == text)
     }
 }
@@ -66,7 +66,7 @@ impl std::str::FromStr for PushId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::NodeId;
+    use crate::base::id::NodeId;
 
     #[test]
     fn a_push_reads_what_it_writes() {

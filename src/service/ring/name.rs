@@ -11,7 +11,7 @@
 //! | `.hidden` | `%2Ehidden` |
 //! | 300 times `x` | 150 times `x`, `%-`, 64 digits of its BLAKE3 |
 
-use crate::error::Effect;
+use crate::base::error::Effect;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -191,7 +191,7 @@ pub fn percent_encode(bytes: &[u8], dot: bool) -> String {
 
 /// Reverses [`percent_encode`]. Returns `None` if a `%` lacks its two hexadecimal digits.
 pub fn percent_decode(text: &[u8]) -> Option<Vec<u8>> {
-    let (bytes, is_well_formed) = crate::words::percent_decoded(text);
+    let (bytes, is_well_formed) = crate::base::words::percent_decoded(text);
     is_well_formed.then_some(bytes)
 }
 

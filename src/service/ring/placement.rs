@@ -9,7 +9,7 @@
 //! A leave adds at most one replica node to a part, and only to parts that the leaving node stored.
 //! A node that is down remains a member: membership changes only by an explicit decision.
 
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use std::collections::BTreeSet;
 
 /// Maximum number of nodes in a file's placement. The limit keeps the manifest short, which has one digest per node.

@@ -17,7 +17,7 @@ use super::catalog::Extent;
 use super::chunk_store::PartInfo;
 use super::hashing::{Hash, block_hash, block_offset, part_digest};
 use super::part_layout::{BLOCK_BYTES, BlockRange};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

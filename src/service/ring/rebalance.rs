@@ -59,7 +59,7 @@ impl RebalanceStatus {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(ring_rebalance: RebalanceStatus);
+crate::base::codec::pinned::pinned!(ring_rebalance: RebalanceStatus);
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,7 @@
 
 use super::catalog::{File, FilePart};
 use super::ids::PartId;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 
 /// Availability counts over many files.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

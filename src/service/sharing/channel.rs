@@ -11,8 +11,8 @@
 use super::identity::ExchangeKey;
 use super::records::PIECE_BYTES;
 use super::secret::{Entropy, Secret, encode};
+use crate::base::time::Time;
 use crate::component::{Context, NetComponent, StreamId, StreamInput, StreamOp};
-use crate::time::Time;
 use bytes::{Buf, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
 use snow::params::{CipherChoice, DHChoice, HashChoice};

@@ -1,6 +1,6 @@
 //! Errors of picture sharing.
 
-use crate::error::{CallError, Effect};
+use crate::base::error::{CallError, Effect};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

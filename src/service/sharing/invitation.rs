@@ -92,7 +92,7 @@ impl FromStr for Invitation {
     fn from_str(text: &str) -> Result<Self, SharingError> {
         // Mail programs break long lines.
         let text = text.split_whitespace().collect::<String>().to_ascii_lowercase();
-        if crate::codec::has_newer_mark(text.as_bytes(), PREFIX.as_bytes()) {
+        if crate::base::codec::has_newer_mark(text.as_bytes(), PREFIX.as_bytes()) {
             return Err(SharingError::Invalid("a newer version has made this invitation: use a newer program".into()));
         }
         let Some(encoded) = text.strip_prefix(PREFIX) else {

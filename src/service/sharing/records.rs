@@ -359,4 +359,4 @@ impl Records {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(sharing_records: Records, Label);
+crate::base::codec::pinned::pinned!(sharing_records: Records, Label);

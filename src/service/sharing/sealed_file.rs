@@ -15,7 +15,7 @@
 use super::identity::Signed;
 use super::records::{Grant, PICTURE_BYTES_MAX, Terms};
 use super::secret::{Secret, encode};
-use crate::codec::has_newer_mark;
+use crate::base::codec::has_newer_mark;
 use ring::aead::{Aad, Nonce};
 
 const BODY_MAGIC: &[u8; 8] = b"NWPICT01";

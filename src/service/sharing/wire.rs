@@ -215,4 +215,4 @@ pub struct ChangePage {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(sharing_message: PeerRequest, PeerResponse, Precondition);
+crate::base::codec::pinned::pinned!(sharing_message: PeerRequest, PeerResponse, Precondition);

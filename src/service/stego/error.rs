@@ -1,6 +1,6 @@
 //! Errors of embedding and extraction. No image is written after an error.
 
-use crate::error::Effect;
+use crate::base::error::Effect;
 
 /// The category of an error. Determines a command's exit status or a service's reply.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

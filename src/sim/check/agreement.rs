@@ -25,7 +25,7 @@ pub fn agreement(history: &DeliveryHistory) -> Result<(), Violation> {
 mod tests {
     use super::super::hand::{Missing, VIA, history, reporting};
     use super::*;
-    use crate::id::{Incarnation, NodeId};
+    use crate::base::id::{Incarnation, NodeId};
 
     #[test]
     fn what_one_delivers_all_deliver() {

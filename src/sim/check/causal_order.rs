@@ -12,7 +12,7 @@
 //! A cause that is lost with the nodes that had it is no exception: its successors must not be delivered either.
 
 use super::{DeliveryHistory, Violation};
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// For each origin, the number of its broadcasts in the causal past.

@@ -5,10 +5,10 @@
 //! only of peers that have connected to it.
 
 use super::Violation;
-use crate::event::AnyEvent;
-use crate::id::Incarnation;
+use crate::base::event::AnyEvent;
+use crate::base::id::Incarnation;
+use crate::base::time::Time;
 use crate::sim::trace::{SimTrace, SimTraceEvent};
-use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Extracts a failure detector's opinion from an event: the incarnation, and whether it is suspected.
@@ -103,8 +103,8 @@ pub fn eventual_accuracy(trace: &SimTrace, opinion: Opinion<'_>, from: Time) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::Event;
-    use crate::id::NodeId;
+    use crate::base::event::Event;
+    use crate::base::id::NodeId;
 
     #[derive(Debug)]
     struct Suspects(Incarnation, bool);

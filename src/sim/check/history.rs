@@ -1,9 +1,9 @@
 //! The parts of a trace that the broadcast properties need: incarnations, broadcasts and deliveries.
 
 use super::{SETTLED, Violation};
+use crate::base::event::AnyEvent;
+use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::component::{EndReason, Target};
-use crate::event::AnyEvent;
-use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::sim::trace::{SimTrace, SimTraceEvent};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

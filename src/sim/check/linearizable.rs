@@ -8,7 +8,7 @@
 //! local property: each object can be checked separately.
 
 use super::Violation;
-use crate::time::Time;
+use crate::base::time::Time;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 

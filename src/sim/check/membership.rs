@@ -7,8 +7,8 @@
 
 use super::Violation;
 use super::detector::Opinion;
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::EndReason;
-use crate::id::{Incarnation, NodeId};
 use crate::sim::trace::{SimTrace, SimTraceEvent};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,8 +60,8 @@ pub fn decided_by_majority(trace: &SimTrace, voters: &BTreeSet<NodeId>, against:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::{AnyEvent, Event};
-    use crate::time::Time;
+    use crate::base::event::{AnyEvent, Event};
+    use crate::base::time::Time;
 
     #[derive(Debug)]
     struct Against(Incarnation);

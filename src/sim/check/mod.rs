@@ -99,11 +99,11 @@ pub fn all_hold(results: impl IntoIterator<Item = Result<(), Violation>>) -> Res
 #[cfg(test)]
 mod hand {
     use super::*;
+    use crate::base::event::{AnyEvent, Event};
+    use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
+    use crate::base::time::Time;
     use crate::component::Target;
-    use crate::event::{AnyEvent, Event};
-    use crate::id::{Incarnation, Kind, MessageId, NodeId};
     use crate::sim::trace::{SimTrace, SimTraceEvent};
-    use crate::time::Time;
     use bytes::Bytes;
     use std::collections::BTreeMap;
 

@@ -8,9 +8,9 @@
 //!   be lost.
 
 use super::Violation;
+use crate::base::event::AnyEvent;
+use crate::base::id::Incarnation;
 use crate::component::Lane;
-use crate::event::AnyEvent;
-use crate::id::Incarnation;
 use crate::sim::trace::{SimTrace, SimTraceEvent};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,9 +82,9 @@ pub fn perfect_link(trace: &SimTrace, passed: &dyn Fn(&AnyEvent) -> Option<Passe
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::Event;
-    use crate::id::NodeId;
-    use crate::time::Time;
+    use crate::base::event::Event;
+    use crate::base::id::NodeId;
+    use crate::base::time::Time;
 
     #[derive(Debug)]
     struct Block(Passed);

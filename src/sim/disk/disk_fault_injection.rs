@@ -1,8 +1,8 @@
 //! Injects disk faults, either on request of the test or at random.
 
 use super::{CrashLoss, DiskFault, DiskSnapshot, SurvivingDisk};
+use crate::base::id::Kind;
 use crate::component::{DiskOp, ErasedInput, Token};
-use crate::id::Kind;
 use crate::sim::queue::SimEvent;
 use crate::sim::randomness::Source;
 use crate::sim::trace::SimTraceEvent;

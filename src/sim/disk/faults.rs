@@ -6,7 +6,7 @@ use std::time::Duration;
 /// The faults of a world's disks. Probabilities are between 0 and 1. Disks use a separate random generator, so they do
 /// not change the other random choices of a seed.
 ///
-/// A component that returns a [`Fault`](crate::error::Fault) after a disk error restarts its node. Therefore errors are
+/// A component that returns a [`Fault`](crate::base::error::Fault) after a disk error restarts its node. Therefore errors are
 /// injected only if [`FaultPlan::down_max`](super::super::FaultPlan::down_max) allows another node to be down.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DiskFaults {

@@ -1,8 +1,8 @@
 //! A node's whole disk, with one directory per component. The directories share the free space and crash together.
 
 use super::{CrashLoss, DiskFault, DiskFaults, SimDisk, SimFileRead, SurvivingDisk};
+use crate::base::id::Kind;
 use crate::component::{DiskDone, DiskOp};
-use crate::id::Kind;
 use bytes::Bytes;
 use fastrand::Rng;
 use std::collections::BTreeMap;

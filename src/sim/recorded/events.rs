@@ -1,7 +1,7 @@
 //! How checkers read the events that protocols publish.
 
-use crate::event::{AnyEvent, Event};
-use crate::id::Incarnation;
+use crate::base::event::{AnyEvent, Event};
+use crate::base::id::Incarnation;
 use crate::protocol::delivery::{Delivery, Gap};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::{AckStalled, NeverMet};

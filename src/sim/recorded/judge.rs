@@ -2,12 +2,12 @@
 
 use super::events::{against, missing, passed};
 use super::replay::{Replayed, replay};
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
+use crate::base::trace::Trace;
 use crate::protocol::delivery::{Delivery, Guarantee, Order};
 use crate::protocol::traced_events::expected_voters;
 use crate::sim::check::{self, DeliveryHistory, Violation};
 use crate::sim::{self, SimTraceEvent as Seen};
-use crate::trace::Trace;
 use std::collections::BTreeSet;
 
 /// The result of checking one property.

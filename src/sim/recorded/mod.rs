@@ -1,4 +1,4 @@
-//! Recorded runs: saves a simulated world as a [trace](crate::trace), and applies the simulator's checkers to traces of
+//! Recorded runs: saves a simulated world as a [trace](crate::base::trace), and applies the simulator's checkers to traces of
 //! simulated or real runs.
 //!
 //! [`record`] converts the simulator's in-memory trace to a trace that can be saved. [`replay`] converts it back, for

@@ -1,12 +1,13 @@
 //! Converts the simulator's in-memory trace to a trace that can be saved.
 
-use crate::component::{EndReason, Target};
-use crate::id::Kind;
-use crate::protocol;
-use crate::sim::{self, FrameEvent, FrameFate};
-use crate::trace::{
-    Replay, TimeBase, Trace, TraceEnd, TraceEndReason, TraceEvent, TraceHeader, TraceRecord, TraceTimestamps, text,
+use crate::base::id::Kind;
+use crate::base::trace::{
+    TimeBase, Trace, TraceEnd, TraceEndReason, TraceEvent, TraceHeader, TraceRecord, TraceTimestamps, text,
 };
+use crate::component::{EndReason, Target};
+use crate::protocol;
+use crate::sim::diagram::Replay;
+use crate::sim::{self, FrameEvent, FrameFate};
 
 /// Converts a world's trace, including its frames, to a trace that can be saved. Progress reports of broadcasts are
 /// omitted.

@@ -1,14 +1,14 @@
 //! Converts a saved trace to the simulator's format, which the checkers read.
 
 use super::events::Block;
+use crate::base::event::AnyEvent;
+use crate::base::id::{Incarnation, Kind, NodeId};
+use crate::base::time::Time;
+use crate::base::trace::{self, FrameId, Trace, TraceEndReason, TraceEvent};
 use crate::component::{EndReason, Lane, Target};
-use crate::event::AnyEvent;
-use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol;
 use crate::sim::check::{HUNG, Passed, SETTLED};
 use crate::sim::{self, SimTraceEvent as Seen};
-use crate::time::Time;
-use crate::trace::{self, FrameId, Trace, TraceEndReason, TraceEvent};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 

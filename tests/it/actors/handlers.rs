@@ -6,7 +6,7 @@ use crate::wait;
 use nodewright::actor::{Actor, ActorContext, Actors, TimerFailed};
 use nodewright::error::Effect;
 use nodewright::overview::Health;
-use nodewright::service::overview::ReadOverview;
+use nodewright::protocol::overview::ReadOverview;
 use nodewright::sim::{NodeIndex, World};
 use nodewright::{CallError, Node};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use super::{List, Order, SECOND, T, cluster, composed, lists, reasons};
 use nodewright::actor::{Actor, ActorContext, Actors, SimulatedDatabase, Store};
 use nodewright::error::Effect;
-use nodewright::service::overview::ReadGauges;
+use nodewright::protocol::overview::ReadGauges;
 use nodewright::sim::{NodeIndex, World};
 use nodewright::{CallError, Node};
 use serde::{Deserialize, Serialize};

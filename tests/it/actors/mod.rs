@@ -18,7 +18,7 @@ mod versions;
 use nodewright::Node;
 use nodewright::actor::{Actor, ActorContext, Actors};
 use nodewright::component::ComponentStack;
-use nodewright::service::overview::ReadOverview;
+use nodewright::protocol::overview::ReadOverview;
 use nodewright::sim::{NodeIndex, World};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -2,14 +2,14 @@
 
 use super::courier::{Courier, Receipt, Ship};
 use bytes::Bytes;
-use nodewright::codec;
+use nodewright::base::codec;
+use nodewright::base::time::Time;
 use nodewright::component::{
     Adapter, AnyCall, AnyComponent, ComponentEffect, Effects, EndReason, ErasedInput, PeerChange, PeerRole, ReplyTo,
     StartInfo, StreamId, StreamInput, StreamOp, To, Token,
 };
 use nodewright::error::CallError;
 use nodewright::id::{Incarnation, NodeId};
-use nodewright::time::Time;
 use std::collections::VecDeque;
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use super::courier::{Courier, Receipt, Ship};
 use crate::wait;
 use nodewright::component::NetComponent;
 use nodewright::node::{Node, Running, start_together};
-use nodewright::transport::keys::ClusterSecret;
+use nodewright::runtime::transport::keys::ClusterSecret;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};

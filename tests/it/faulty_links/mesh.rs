@@ -6,8 +6,8 @@
 use crate::process::{DEADLINE, Port, Process};
 use crate::proxy::{Done, Faults, Proxy, Way};
 use nodewright::node::{NodeClient, Security};
-use nodewright::transport::client::ClientLink;
-use nodewright::transport::keys::ClusterSecret;
+use nodewright::runtime::transport::client::ClientLink;
+use nodewright::runtime::transport::keys::ClusterSecret;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::PathBuf;

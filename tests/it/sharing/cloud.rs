@@ -1,8 +1,8 @@
 //! The cloud's services, and the demo.
 
 use super::*;
+use nodewright::runtime::transport::client::ClientLink;
 use nodewright::stego::{Format, PasswordSession, StegoClient, TaskInput, extract};
-use nodewright::transport::client::ClientLink;
 use nodewright::{CallError, ClusterSecret, NodeClient};
 
 #[test]

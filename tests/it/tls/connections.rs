@@ -1,7 +1,7 @@
 //! Clients that speak the wrong protocol, or stall in the handshake.
 
 use super::*;
-use nodewright::http::{HttpLimits, HttpOptions, HttpServer};
+use nodewright::web::{HttpLimits, HttpOptions, HttpServer};
 use std::sync::Arc;
 
 #[test]

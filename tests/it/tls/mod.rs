@@ -10,7 +10,7 @@ use crate::cli_docs::Directory;
 use crate::wait::eventually;
 use nodewright::documents::{HttpClient, TrustedRoots};
 use nodewright::ring_gateway::{Gateway, GatewayOptions};
-use nodewright::tls::ServerCertificate;
+use nodewright::web::tls::ServerCertificate;
 use nodewright::{Node, Running, Tls};
 use nodewright_lab::certificates::{Authority, CertificateFiles};
 use std::io::{Read, Write};

@@ -2,7 +2,7 @@
 
 use super::*;
 use nodewright::component::{EndReason, PeerRole};
-use nodewright::transport::client::{ClientError, ClientLink};
+use nodewright::runtime::transport::client::{ClientError, ClientLink};
 use std::io::Write;
 
 #[test]

@@ -3,7 +3,7 @@
 use super::*;
 use crate::proxy::{Faults, Proxy, Way};
 use crate::wait;
-use nodewright::transport::client::ClientLink;
+use nodewright::runtime::transport::client::ClientLink;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -4,7 +4,7 @@ use super::*;
 use crate::process::Port;
 use crate::proxy::{Faults, Proxy, Way};
 use nodewright::component::{EndReason, PeerRole};
-use nodewright::transport::Disconnect;
+use nodewright::runtime::transport::Disconnect;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 #[test]
@@ -306,7 +306,7 @@ fn a_joiner_that_knows_one_member_links_with_all_and_with_other_joiners() {
     // The next start needs no seed node, so the original seed node may be gone.
     drop(delta);
     nodes[1].links.stop();
-    let known = nodewright::transport::known_members(&dir.join("delta")).expect("it reads");
+    let known = nodewright::runtime::transport::known_members(&dir.join("delta")).expect("it reads");
     assert!(known.len() >= 3, "{known:?}");
     let mut config = config("delta", &secured(&secret));
     (config.me, config.join, config.joiner) = (incarnation("delta", 2), known, true);

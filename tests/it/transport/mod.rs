@@ -11,8 +11,8 @@ use crate::wait;
 use bytes::Bytes;
 use nodewright::component::{Lane, PeerChange, To};
 use nodewright::id::{Incarnation, Kind, NodeId};
-use nodewright::transport::keys::{ClusterSecret, KeyPair};
-use nodewright::transport::{
+use nodewright::runtime::transport::keys::{ClusterSecret, KeyPair};
+use nodewright::runtime::transport::{
     BoundLinks, Config, Credentials, LinkEvents, LinkStartError, Links, PeerAddr, ReceivedBlock, Security,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,7 +101,12 @@ impl LinkEvents for Recorder {
             told.changes.push(change);
         });
     }
-    fn dialect(&self, component: Kind, connection: nodewright::transport::ClientConnection, mut first: Vec<u8>) {
+    fn dialect(
+        &self,
+        component: Kind,
+        connection: nodewright::runtime::transport::ClientConnection,
+        mut first: Vec<u8>,
+    ) {
         let mut connection = connection.socket;
         assert_eq!(component, DIALECT);
         let _ = connection.read_to_end(&mut first);

@@ -5,9 +5,9 @@ use crate::cli_docs::Directory;
 use crate::process::Port;
 use crate::wait;
 use nodewright::component::{Lane, To};
-use nodewright::transport::client::ClientLink;
-use nodewright::transport::keys::ClusterSecret;
-use nodewright::transport::{Config, PeerAddr, known_members};
+use nodewright::runtime::transport::client::ClientLink;
+use nodewright::runtime::transport::keys::ClusterSecret;
+use nodewright::runtime::transport::{Config, PeerAddr, known_members};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -176,7 +176,7 @@ fn a_founder_takes_no_other_name_than_its_own_for_itself() {
             is_founded,
             ..config("alpha", &secured(&secret()))
         };
-        let bound = wait::for_port(|| nodewright::transport::Links::bind(own.clone()));
+        let bound = wait::for_port(|| nodewright::runtime::transport::Links::bind(own.clone()));
         bound.map(|bound| bound.voters).map_err(|error| error.to_string())
     };
     assert!(bind_with("127.1", false).unwrap_err().contains("list this node as 127.0.1:"));

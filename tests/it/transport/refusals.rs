@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::process::Port;
-use nodewright::transport::TransportLimits;
-use nodewright::transport::client::{ClientError, ClientLink};
+use nodewright::runtime::transport::TransportLimits;
+use nodewright::runtime::transport::client::{ClientError, ClientLink};
 use std::io::Write;
 use std::net::{Shutdown, SocketAddr, TcpListener};
 

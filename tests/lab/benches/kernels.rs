@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use nodewright::codec::BatchBuilder;
+use nodewright::base::codec::BatchBuilder;
+use nodewright::base::time::Time;
 use nodewright::component::{ComponentStack, Factory, Lane};
 use nodewright::id::{Incarnation, Kind, NodeId};
 use nodewright::lsb::{self, Bits};
@@ -10,7 +11,6 @@ use nodewright::protocol::clock::VectorClock;
 use nodewright::protocol::delivery::{self, Broadcast, Delivery};
 use nodewright::protocol::link::{BLOCK_BYTES_MAX, Config, FrameHeader, FrameKind, FrameVerdict, Link};
 use nodewright::sim::World;
-use nodewright::time::Time;
 use snow::Builder;
 use snow::resolvers::{DefaultResolver, FallbackResolver, RingResolver};
 use std::hint::black_box;

@@ -6,7 +6,8 @@
 //! They lose only messages to or from an ended incarnation. A crash can happen between any two effects of a step.
 
 use bytes::Bytes;
-use nodewright::codec::{BatchBuilder, put_item};
+use nodewright::base::codec::{BatchBuilder, put_item};
+use nodewright::base::time::Time;
 use nodewright::component::{
     AnyComponent, EndReason, Erased, ErasedInput, Factory, Inspection, Lane, PeerChange, PeerRole, ReplyTo, StartInfo,
     Target, TimerId, To, Token,
@@ -15,7 +16,6 @@ use nodewright::error::Fault;
 use nodewright::id::{Incarnation, Kind, MessageId, NodeId};
 use nodewright::sim::recorder::{EffectRecorder, RecordedEffect};
 use nodewright::sim::{SimTrace, SimTraceEvent};
-use nodewright::time::Time;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -447,7 +447,7 @@ impl IsolatedCluster {
                 }
                 RecordedEffect::Deliver(_, delivered) => {
                     let run = delivered.batch.run();
-                    for (index, (at, body)) in nodewright::codec::Items::new(run).enumerate() {
+                    for (index, (at, body)) in nodewright::base::codec::Items::new(run).enumerate() {
                         let id = MessageId { index: delivered.id.index + index as u32, ..delivered.id };
                         let body = run.slice(at..at + body.len());
                         self.trace.push(self.now, incarnation, SimTraceEvent::Delivered { id, body });

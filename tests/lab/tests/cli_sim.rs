@@ -95,7 +95,7 @@ fn one_seed_leaves_its_trace() {
         kept
     };
     let kept = run();
-    let trace = nodewright::trace::Trace::load(&kept[..]).expect("a trace");
+    let trace = nodewright::base::trace::Trace::load(&kept[..]).expect("a trace");
     assert!(trace.header.about.starts_with("link --seed 3"), "{}", trace.header.about);
     assert_eq!(run(), kept, "the same seed, the same bytes");
 }

@@ -1,8 +1,9 @@
 //! Checks that the page Replay matches the trace, in its data and in a browser.
 
+use nodewright::base::trace::{Trace, TraceEvent};
 use nodewright::sim::Setup;
+use nodewright::sim::diagram::Replay;
 use nodewright::sim::recorded::record;
-use nodewright::trace::{Replay, Trace, TraceEvent};
 use nodewright_lab::browser::{Browser, Colours, Tab};
 use nodewright_lab::scenario;
 use serde_json::{Value, json};

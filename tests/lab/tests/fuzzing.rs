@@ -47,7 +47,7 @@ fn is_caught(planted: fn(&[u8]), name: &str) -> bool {
 #[test]
 fn planted_bugs_are_caught_by_the_corpus() {
     use nodewright::protocol::delivery::fuzzing::believed;
-    use nodewright::transport::fuzzing::planted;
+    use nodewright::runtime::transport::fuzzing::planted;
     assert!(is_caught(planted::trusts_a_length, "frames"), "a declared length gets its room");
     assert!(is_caught(planted::has_no_patience, "frames"), "half a frame is junk");
     {

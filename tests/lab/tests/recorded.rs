@@ -1,9 +1,9 @@
 //! Saves and reloads traces of simulated worlds, and checks that they get the same verdict as the worlds.
 
 use crate::worlds::worlds_of;
+use nodewright::base::trace::{Trace, TraceEnd, TraceEvent, TraceRecord};
 use nodewright::sim::recorded::{judge, record};
 use nodewright::sim::{RunResult, Setup};
-use nodewright::trace::{Trace, TraceEnd, TraceEvent, TraceRecord};
 use nodewright_lab::scenario::{self, PlantedBug, Scenario, scenarios};
 
 fn setup(seed: u64) -> Setup {

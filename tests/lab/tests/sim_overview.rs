@@ -2,8 +2,8 @@
 
 use nodewright::id::Kind;
 use nodewright::overview::{Health, Hearing, HistorySpan, MayStop, Overview, Situation};
+use nodewright::protocol::overview::{ReadCopies, ReadHistory, ReadOverview};
 use nodewright::protocol::replicated_log::ReadStatus;
-use nodewright::service::overview::{ReadCopies, ReadHistory, ReadOverview};
 use nodewright::service::ring::chunk_store::Rot;
 use nodewright::service::ring::member::Talk;
 use nodewright::sim::{NodeIndex, World};

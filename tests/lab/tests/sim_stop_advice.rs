@@ -1,8 +1,8 @@
 //! "May I stop it?" while the voters change.
 
 use nodewright::overview::MayStop;
+use nodewright::protocol::overview::{Mutant, ReadOverview};
 use nodewright::protocol::replicated_log::ReadStatus;
-use nodewright::service::overview::{Mutant, ReadOverview};
 use nodewright::sim::{NodeIndex, World};
 use nodewright_lab::scenario::overview::cluster;
 use nodewright_lab::scenario::stacks::{NAMES, millis};

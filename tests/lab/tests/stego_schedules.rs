@@ -1,11 +1,11 @@
 //! The steganography service in single simulated runs with chosen faults.
 
+use nodewright::base::time::Time;
 use nodewright::component::LoadSample;
 use nodewright::service::stego::service::{
     Mutant, OwnerKey, StegoStats, TaskId, TaskRejection, TaskReply, TaskRequest,
 };
 use nodewright::sim::{NodeIndex, World};
-use nodewright::time::Time;
 use nodewright_lab::scenario::stacks::{NAMES, millis};
 use nodewright_lab::scenario::stego::{judge, stack};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Inputs that are not Unicode. Excel saves plain "CSV" in the code page of the system.
 
-use crate::text::Decoder;
+use crate::base::text::Decoder;
 use encoding_rs::{DecoderResult, Encoding};
 use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};

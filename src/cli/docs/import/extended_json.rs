@@ -1,11 +1,11 @@
 //! Converts MongoDB's Extended JSON to plain JSON. A value without an exact plain form stays as it is.
 
 use super::digits::{rounded_numbers, significant};
+use crate::base::words::counted;
 use crate::service::documents::compact::long_integers;
 use crate::service::documents::json;
 use crate::service::documents::query::ID;
 use crate::service::documents::query::text::{elements, members, names};
-use crate::words::counted;
 use jiff::civil::{DateTime, datetime};
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};

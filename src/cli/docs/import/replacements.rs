@@ -1,12 +1,12 @@
 //! Finds out what an import replaces. It reads the stored documents just before each batch.
 
 use super::reader::ReadDocument;
+use crate::base::words::counted;
 use crate::cli::docs::differences::{for_each_difference, inner_fields};
 use crate::cli::docs::pages::Pages;
-use crate::http::Problem;
-use crate::http::client::HttpClient;
 use crate::service::documents::query::{ID, Path};
-use crate::words::counted;
+use crate::web::Problem;
+use crate::web::client::HttpClient;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;

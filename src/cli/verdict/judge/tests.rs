@@ -2,12 +2,12 @@
 //! each.
 
 use super::*;
+use crate::base::id::{Incarnation, NodeId};
 use crate::cli::records::{DeliveryRecord, HistoryRecord, PeerState, header};
-use crate::id::{Incarnation, NodeId};
 
-const ALPHA: Incarnation = Incarnation { node: NodeId(1), number: crate::id::IncarnationNumber(10) };
-const BETA: Incarnation = Incarnation { node: NodeId(2), number: crate::id::IncarnationNumber(20) };
-const GAMMA: Incarnation = Incarnation { node: NodeId(3), number: crate::id::IncarnationNumber(30) };
+const ALPHA: Incarnation = Incarnation { node: NodeId(1), number: crate::base::id::IncarnationNumber(10) };
+const BETA: Incarnation = Incarnation { node: NodeId(2), number: crate::base::id::IncarnationNumber(20) };
+const GAMMA: Incarnation = Incarnation { node: NodeId(3), number: crate::base::id::IncarnationNumber(30) };
 
 fn b(n: u64) -> HistoryRecord {
     HistoryRecord::Broadcast { n }

@@ -7,8 +7,8 @@
 //! limit. Agreement need not hold then, and a voter may wait in a switch until it is restarted, too.
 
 use super::{Cluster, judge_by, seeds};
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::PeerRole;
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::delivery::{Delivery, Guarantee, Mutant};
 use crate::protocol::membership::{MemberSet, VoterEntry};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
 //! A slow observer among restarting voters: each message is delivered or reported as missing, before its effects.
 
 use super::{counted_on, seeds};
+use crate::base::id::{MessageId, NodeId};
 use crate::component::PeerRole;
-use crate::id::{MessageId, NodeId};
 use crate::protocol::delivery::cluster::{Cluster, History};
 use crate::protocol::delivery::{Delivery, GapReason, Order};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Tests of messages whose causes are lost or late.
 
 use super::id;
+use crate::base::id::{MessageId, NodeId};
 use crate::component::Lane;
-use crate::id::{MessageId, NodeId};
 use crate::protocol::delivery::cluster::Cluster;
 use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
 use crate::protocol::delivery::{Delivery, GapReason, Mutant};

@@ -1,9 +1,9 @@
 //! Tests of a node that keeps restarting while another is silent, so that no origin can retire.
 
 use super::{has, id};
-use crate::codec::{put_head, put_item};
+use crate::base::codec::{put_head, put_item};
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::ErasedInput;
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::delivery::cluster::Cluster;
 use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
 use crate::protocol::delivery::message::Message;

@@ -1,8 +1,8 @@
 //! Tests of voter set changes.
 
 use super::{has, id};
+use crate::base::id::NodeId;
 use crate::component::{ErasedInput, FailureReason, PeerRole, Target};
-use crate::id::NodeId;
 use crate::protocol::delivery::cluster::Cluster;
 use crate::protocol::delivery::{Delivery, Mutant};
 use std::time::Duration;
@@ -136,7 +136,7 @@ fn a_removed_node_is_told_what_is_unknown_and_what_is_refused() {
     assert_eq!((failed.first, failed.last, failed.why), (2, 2, FailureReason::NotAVoter));
     // A node that is added again restarts.
     let three = cluster.list(&[0, 1, 2]);
-    cluster.step(NodeId(2), vec![ErasedInput::Event(crate::event::AnyEvent::new(three))]);
+    cluster.step(NodeId(2), vec![ErasedInput::Event(crate::base::event::AnyEvent::new(three))]);
     assert!(cluster.reborn.contains(&NodeId(2)));
 }
 

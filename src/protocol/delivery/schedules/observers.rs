@@ -1,9 +1,9 @@
 //! Tests of observers and their sync sources.
 
 use super::{has, id};
-use crate::codec::{BatchBuilder, put_head, put_item};
+use crate::base::codec::{BatchBuilder, put_head, put_item};
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{ErasedInput, FailureReason, PeerChange, PeerRole, Target, Timestamps};
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::delivery::cluster::{CHANNEL, Cluster};
 use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
 use crate::protocol::delivery::message::Message;

@@ -1,8 +1,8 @@
 //! A best-effort message is stable only after it has arrived, whatever else its link has carried.
 
-use crate::codec::BatchBuilder;
+use crate::base::codec::BatchBuilder;
+use crate::base::id::NodeId;
 use crate::component::{EndReason, ErasedInput, FailedRange, FailureReason, Lane, PeerChange, PeerRole, Target};
-use crate::id::NodeId;
 use crate::protocol::delivery::Delivery;
 use crate::protocol::delivery::cluster::{CHANNEL, Cluster};
 

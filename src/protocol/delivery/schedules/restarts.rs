@@ -1,8 +1,8 @@
 //! Tests of restarts that lose all stored batches.
 
 use super::{has, id};
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::ErasedInput;
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::delivery::cluster::Cluster;
 use crate::protocol::delivery::message::{DeliveryState, VoterSetRef};
 use crate::protocol::delivery::{Delivery, Mutant};
@@ -146,7 +146,7 @@ fn two_simultaneous_restarts_neither_block_nor_lose_what_the_third_holds() {
 /// origin. It may have retired there without the batch, so n0 may skip the batch only if a state names that end.
 #[test]
 fn a_new_incarnation_skips_only_to_an_end_that_it_was_told() {
-    use crate::codec::{put_head, put_item};
+    use crate::base::codec::{put_head, put_item};
     use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
     use crate::protocol::delivery::message::{Message, StoredRange};
     let mut cluster = Cluster::new(Delivery::UniformCausal, 3, 1);

@@ -1,7 +1,7 @@
 //! Tests of flow control, while a consumer or a voter is slow.
 
+use crate::base::id::{Kind, NodeId};
 use crate::component::{ErasedInput, PeerRole, Target};
-use crate::id::{Kind, NodeId};
 use crate::protocol::delivery::Delivery;
 use crate::protocol::delivery::cluster::{CHANNEL, Cluster};
 use crate::protocol::delivery::origin_log::EARLY_MAX;

@@ -1,9 +1,9 @@
 //! Tests of switches between voter sets in which some nodes are far ahead of others.
 
 use super::{has, id};
+use crate::base::event::AnyEvent;
+use crate::base::id::NodeId;
 use crate::component::{ErasedInput, PeerRole};
-use crate::event::AnyEvent;
-use crate::id::NodeId;
 use crate::protocol::delivery::cluster::Cluster;
 use crate::protocol::delivery::{Delivery, Mutant};
 use crate::protocol::membership::{MemberSet, RemovedFromLog};

@@ -1,7 +1,7 @@
 //! Claims under arbitrary schedules: any voter may want any exclusion at any time, and reports may wait for any time.
 
 use super::*;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use std::collections::VecDeque;
 
 fn voter(at: usize) -> Incarnation {

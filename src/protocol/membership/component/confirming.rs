@@ -3,10 +3,10 @@
 use super::super::claims::Electorate;
 use super::super::message::{ClaimReport, MembershipMessage};
 use super::Membership;
-use crate::codec::{put_head, take_head};
+use crate::base::codec::{put_head, take_head};
+use crate::base::error::Fault;
+use crate::base::id::Incarnation;
 use crate::component::{Context, Lane, To};
-use crate::error::Fault;
-use crate::id::Incarnation;
 
 impl Membership {
     /// Returns the incarnations whose exclusion is confirmed now. `outvoted` have a majority of votes against them.

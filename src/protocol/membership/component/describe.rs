@@ -1,9 +1,9 @@
 //! Texts for `inspect` and `explain`.
 
 use super::{Membership, TICKS};
+use crate::base::id::Incarnation;
+use crate::base::time::Time;
 use crate::component::{Inspection, Members};
-use crate::id::Incarnation;
-use crate::time::Time;
 
 impl Membership {
     pub(super) fn describe(&self, into: &mut Inspection) {

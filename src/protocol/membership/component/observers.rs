@@ -1,9 +1,9 @@
 //! Members without a vote. An observer and its sync source monitor each other.
 
 use super::Membership;
+use crate::base::error::Fault;
+use crate::base::time::Time;
 use crate::component::{Context, Members, PeerRole};
-use crate::error::Fault;
-use crate::time::Time;
 
 impl Membership {
     /// Excludes overdue observers and joining nodes without a vote. This is safe, because no majority

@@ -1,10 +1,10 @@
 //! Sends this node's exclusion votes to all voters.
 
 use super::{Membership, TICKS, is_unmet};
+use crate::base::id::Incarnation;
+use crate::base::time::Time;
 use crate::component::{Context, Lane, Members, PeerRole, To};
-use crate::id::Incarnation;
 use crate::protocol::membership::{MembershipMessage, NeverMet};
-use crate::time::Time;
 use std::collections::BTreeSet;
 
 impl Membership {

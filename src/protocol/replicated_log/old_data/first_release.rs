@@ -15,7 +15,7 @@
 use super::super::entry::{EntryHeader, IdempotencyKey, RequestKey, StoredKey};
 use super::super::outcomes::Outcomes;
 use super::super::state_machine::{LogId, StateMachine};
-use crate::id::Kind;
+use crate::base::id::Kind;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -26,7 +26,7 @@ const KEY_BYTES_MAX: usize = 4 << 20;
 type MachineStates = BTreeMap<Kind, Box<dyn StateMachine>>;
 
 /// The state as the first release has computed it.
-pub(in super::super) struct FirstRelease {
+pub(in crate::protocol::replicated_log) struct FirstRelease {
     machines: MachineStates,
     /// The remembered outcomes, the oldest first. A snapshot does not name the channel of an outcome.
     outcomes: VecDeque<(IdempotencyKey, Option<Kind>, LogId, Bytes)>,
@@ -36,16 +36,27 @@ pub(in super::super) struct FirstRelease {
 
 impl FirstRelease {
     /// `empty` are today's machines, with their limits.
-    pub(in super::super) fn new(empty: MachineStates) -> Self {
+    pub(in crate::protocol::replicated_log) fn new(empty: MachineStates) -> Self {
         let machines = empty.into_iter().map(|(kind, it)| (kind, it.first_release().unwrap_or(it))).collect();
         FirstRelease { machines, outcomes: VecDeque::new(), keys: BTreeSet::new(), reply_bytes: 0 }
     }
 
-    pub(in super::super) fn restore(&mut self, channel: Kind, index: u64, section: &[u8]) -> Result<(), String> {
+    pub(in crate::protocol::replicated_log) fn restore(
+        &mut self,
+        channel: Kind,
+        index: u64,
+        section: &[u8],
+    ) -> Result<(), String> {
         self.machines.get_mut(&channel).map_or(Ok(()), |machine| machine.restore(index, section))
     }
 
-    pub(in super::super) fn remember(&mut self, key: IdempotencyKey, channel: Option<Kind>, at: LogId, reply: Bytes) {
+    pub(in crate::protocol::replicated_log) fn remember(
+        &mut self,
+        key: IdempotencyKey,
+        channel: Option<Kind>,
+        at: LogId,
+        reply: Bytes,
+    ) {
         self.reply_bytes += reply.len();
         self.keys.insert(key);
         self.outcomes.push_back((key, channel, at, reply));
@@ -58,7 +69,7 @@ impl FirstRelease {
     }
 
     /// Applies a command whose turn has come.
-    pub(in super::super) fn apply(&mut self, at: LogId, head: &EntryHeader, command: &[u8]) {
+    pub(in crate::protocol::replicated_log) fn apply(&mut self, at: LogId, head: &EntryHeader, command: &[u8]) {
         let Some(machine) = self.machines.get_mut(&head.channel) else { return };
         match head.key {
             StoredKey::Key(key) if self.keys.contains(&key) => {}
@@ -70,12 +81,12 @@ impl FirstRelease {
         }
     }
 
-    pub(in super::super) fn refused_for_room(&self) -> u64 {
+    pub(in crate::protocol::replicated_log) fn refused_for_room(&self) -> u64 {
         self.machines.values().map(|machine| machine.refused_for_room()).sum()
     }
 
     /// Moves the state at `index` into today's `empty` machines. Returns them with the remembered outcomes.
-    pub(in super::super) fn convert(
+    pub(in crate::protocol::replicated_log) fn convert(
         self,
         index: u64,
         mut empty: MachineStates,

@@ -11,10 +11,10 @@ use super::super::extent::EXTENT;
 use super::super::lineage::Lineage;
 use super::super::witness_file::{Doubt, FileFacts, Record};
 
-pub(in super::super) const PLACE: &str = "PLACE";
+pub(in crate::protocol::replicated_log) const PLACE: &str = "PLACE";
 
 /// Returns the first record of `replica`, whose directory has a file with this content.
-pub(in super::super) fn read_place(bytes: &[u8], replica: u64, facts: &dyn FileFacts) -> Record {
+pub(in crate::protocol::replicated_log) fn read_place(bytes: &[u8], replica: u64, facts: &dyn FileFacts) -> Record {
     let whole = String::from_utf8_lossy(bytes);
     let is_intact = |(text, sum): &(&str, &str)| *sum == format!("{:08x}\n", crc32c::crc32c(text.as_bytes()));
     let (text, _) = whole.rsplit_once("check ").filter(is_intact).unwrap_or_default();

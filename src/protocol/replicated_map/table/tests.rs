@@ -172,7 +172,7 @@ fn lease_command<T: serde::de::DeserializeOwned>(table: &mut MapState, index: u6
 }
 
 fn grant(table: &mut MapState, index: u64) -> GrantOutcome {
-    let holder = crate::id::Incarnation::new(crate::id::NodeId(1), 1);
+    let holder = crate::base::id::Incarnation::new(crate::base::id::NodeId(1), 1);
     lease_command(table, index, &LeaseCommand::Grant { holder, ttl_ms: 1000, lock: Some("lock".into()), waits: true })
 }
 

@@ -1,9 +1,9 @@
 //! The serving side: dispatches requests to their handlers and sends the replies.
 
 use super::{Requests, Served, Signal};
+use crate::base::error::CallError;
+use crate::base::id::{Incarnation, Kind};
 use crate::component::{Context, To};
-use crate::error::CallError;
-use crate::id::{Incarnation, Kind};
 use crate::protocol::request::{ComponentRoute, HandlerReply, Message, ReplyStatus, Request, RequestHandler, lane_for};
 use bytes::Bytes;
 use std::panic::{AssertUnwindSafe, catch_unwind};

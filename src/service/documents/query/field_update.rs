@@ -9,7 +9,7 @@ use super::number::{product, sum};
 use super::order::compare;
 use super::path::{Path, PathSegment, Reached};
 use super::text::depth;
-use crate::error::Effect;
+use crate::base::error::Effect;
 use bytes::Bytes;
 use serde_json::Number;
 

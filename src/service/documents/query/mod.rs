@@ -71,7 +71,7 @@ pub use projection::Projection;
 pub use ranges::{KeyRanges, Range};
 pub use sort::{Direction, Sort};
 
-use crate::error::Effect;
+use crate::base::error::Effect;
 use lean::{Lean, LeanValue};
 use serde_json::Value;
 use std::borrow::Cow;

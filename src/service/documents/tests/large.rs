@@ -1,7 +1,7 @@
 //! Large documents.
 
 use super::*;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use entry::UploadId;
 
 fn of_length(bytes: usize) -> Document {

@@ -2,7 +2,7 @@
 
 use super::query::{LISTED_MAX, QueryError, TERMS_MAX};
 use super::*;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 
 fn listing(values: usize) -> Result<Filter, QueryError> {
     Filter::parse(&json!({"_id": {"$in": Vec::from_iter((0..values).map(|n| n.to_string()))}}))

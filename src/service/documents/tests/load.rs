@@ -110,7 +110,7 @@ fn the_pattern_of_a_pull_is_compiled_before_the_entry_is_applied_also_if_an_uplo
     assert_eq!(compilations(&mut it, &entry), (1, 0));
 
     let (entry, upload) =
-        (pull(&it, "y|only for an upload"), entry::UploadId { node: crate::id::NodeId(1), random: 1 });
+        (pull(&it, "y|only for an upload"), entry::UploadId { node: crate::base::id::NodeId(1), random: 1 });
     let cut = memchr::memmem::find(&entry, b"gex").expect("the operator");
     for bytes in [entry.slice(..cut), entry.slice(cut..)] {
         it.apply(&StoreEntry::Part { upload, bytes }.encode());

@@ -1,7 +1,7 @@
 //! An entry has the same outcome live and after a snapshot, and limits never cost data.
 
 use super::*;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use entry::UploadId;
 use proptest::prelude::*;
 use query::{Projection, TERMS_MAX};

@@ -2,8 +2,8 @@
 
 use super::command::{Command, Outcome, Refusal};
 use super::query::{Answer, Query};
-use crate::codec::put_head;
-use crate::id::Kind;
+use crate::base::codec::put_head;
+use crate::base::id::Kind;
 use crate::protocol::replicated_log::{self as log, Consistency, Propose};
 use serde::Serialize;
 

@@ -3,7 +3,7 @@
 use super::barrier::Barrier;
 use super::content::{Extent, File, Labels};
 use super::query::RingNode;
-use crate::id::{Incarnation, NodeId};
+use crate::base::id::{Incarnation, NodeId};
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::name::FileName;

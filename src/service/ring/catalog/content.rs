@@ -1,6 +1,6 @@
 //! What the catalog knows about the bytes of a file.
 
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::part_layout::PartLayout;
@@ -124,7 +124,7 @@ impl Labels {
     /// Returns a hash by which a change names the labels that it replaces.
     pub fn digest(&self) -> Hash {
         let mut bytes = Vec::new();
-        crate::codec::put_head(&mut bytes, self);
+        crate::base::codec::put_head(&mut bytes, self);
         blake3::hash(&bytes).into()
     }
 

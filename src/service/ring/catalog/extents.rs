@@ -4,7 +4,7 @@ use super::command::PartMove;
 use super::content::Extent;
 use super::query::{PendingMove, Totals};
 use super::table::{Rows, Table, numbered_key, push_key};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::name::FileName;
 use std::collections::BTreeMap;

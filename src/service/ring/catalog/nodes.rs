@@ -2,7 +2,7 @@
 
 use super::command::{NodeChange, Refusal};
 use super::query::{NodeState, RingNode};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use crate::service::ring::netmap::place_of;
 use serde::{Deserialize, Serialize};
 

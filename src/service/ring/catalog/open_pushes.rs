@@ -2,7 +2,7 @@
 //! entry that stores it. A push that has ended never opens again, because each `Register` begins at an unused number.
 
 use super::command::Settlement;
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use crate::service::ring::ids::PushId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

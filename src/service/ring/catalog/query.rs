@@ -2,7 +2,7 @@
 
 use super::content::{Description, Extent, File};
 use super::multipart::{PartChoice, UploadPart, UploadRow};
-use crate::id::{Incarnation, NodeId};
+use crate::base::id::{Incarnation, NodeId};
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::name::FileName;

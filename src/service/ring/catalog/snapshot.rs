@@ -2,9 +2,9 @@
 //! one of its rows.
 
 use super::table::{Row, Rows};
-use crate::codec::{put_item, put_varint};
+use crate::base::codec::{put_item, put_varint};
+use crate::base::shared_tree::Leaf;
 use crate::protocol::replicated_log::Pieces;
-use crate::shared_tree::Leaf;
 
 const FORMAT: u8 = 1;
 /// The number of tables.

@@ -18,8 +18,8 @@ use super::query::{
 use super::snapshot::{self, SnapshotReader, TABLES};
 use super::table::Rows;
 use super::uploads::{NumberedExtent, Uploads};
-use crate::id::{Incarnation, NodeId};
-use crate::lifetime;
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::lifetime;
 use crate::protocol::replicated_log::{
     LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork, StateMachine, read_items,
 };
@@ -880,4 +880,4 @@ impl StateMachine for Catalog {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(ring_catalog: Command, Head);
+crate::base::codec::pinned::pinned!(ring_catalog: Command, Head);

@@ -1,10 +1,10 @@
 //! An ordered table of encoded rows. One allocation for each row keeps a million files small, and a snapshot, a hash and
 //! the budget need only the bytes.
 
-use crate::codec::put_head;
-use crate::id::{Incarnation, NodeId};
+use crate::base::codec::put_head;
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::shared_tree::{Leaf, SharedTree};
 use crate::service::ring::ids::PushId;
-use crate::shared_tree::{Leaf, SharedTree};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cmp::Ordering;

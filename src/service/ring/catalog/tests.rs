@@ -1,7 +1,7 @@
 //! The catalog through its commands and queries. The laboratory's model checks the races between nodes.
 
 use super::*;
-use crate::id::{Incarnation, NodeId};
+use crate::base::id::{Incarnation, NodeId};
 use crate::protocol::replicated_log::{LogId, StateMachine};
 use crate::protocol::replicated_map::KeyValue;
 use crate::service::ring::ids::{PartId, PushId};

@@ -8,7 +8,7 @@ use super::content::Labels;
 use super::multipart::UploadRow;
 use super::query::{PAGE_ROWS_MAX, Page};
 use super::table::{Rows, Table, entry_key, numbered_key, push_in, push_key};
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use crate::service::ring::ids::PushId;
 use crate::service::ring::name::FileName;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The settings of a chunk store, and the calls that it answers.
 
-use crate::error::CallError;
-use crate::event::Event;
+use crate::base::error::CallError;
+use crate::base::event::Event;
 use crate::service::ring::catalog::{ChunkRecord, File};
 use crate::service::ring::durability::Durability;
 use crate::service::ring::hashing::Hash;

@@ -16,12 +16,12 @@ use super::record::{Place, Record};
 use super::shelf::Shelf;
 use super::start::{Start, Started};
 use super::writes::{Put, Writes};
+use crate::base::error::{CallError, Fault};
+use crate::base::event::EventType;
 use crate::component::{
     Answers, Call, Context, DiskDone, DiskOp, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
     Token,
 };
-use crate::error::{CallError, Fault};
-use crate::event::EventType;
 use crate::service::ring::durability::GROUP_TIMEOUT;
 use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::old_data::adoption::Adoption;

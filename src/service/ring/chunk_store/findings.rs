@@ -2,7 +2,7 @@
 
 use super::call::Damage;
 use super::packs::pack_path;
-use crate::words::counted;
+use crate::base::words::counted;
 use std::io;
 
 /// See the module.

@@ -9,7 +9,7 @@
 //! content of a stored file for records.
 
 use super::call::{Head, Label};
-use crate::codec::put_head;
+use crate::base::codec::put_head;
 use crate::service::ring::catalog::ChunkRecord;
 use crate::service::ring::decode::whole;
 use crate::service::ring::hashing::Hash;
@@ -128,4 +128,4 @@ pub(super) fn decode_checked<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Op
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(ring_pack: Record, Summary);
+crate::base::codec::pinned::pinned!(ring_pack: Record, Summary);

@@ -3,9 +3,9 @@
 //! Repairs come before a rebalance. But some chunks cannot be repaired, and each attempt changes the catalog, which asks for
 //! the next attempt. So repairs that keep failing slow down, and a rebalance gets its turn between them.
 
-use crate::id::NodeId;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::service::ring::catalog::NodeState;
-use crate::time::Time;
 use std::time::Duration;
 
 /// After so many repairs in a row that have moved nothing, a rebalance may go on.

@@ -1,10 +1,10 @@
 //! Clients inside the process. All replies to a call are collected and returned together.
 
+use crate::base::error::{CallError, Effect};
+use crate::base::time::Time;
 use crate::component::Reply as ReplyTo;
-use crate::error::{CallError, Effect};
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::reply::RingReply;
-use crate::time::Time;
 use bytes::{Bytes, BytesMut};
 
 /// Maximum length of all replies to one call, in bytes.

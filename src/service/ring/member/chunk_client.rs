@@ -3,8 +3,8 @@
 use super::message::{Message, Request};
 use super::read_windows::{ReadWindows, WindowId};
 use super::signal::{Asker, ClientId, Delivery, Heard, Host, Source};
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{Context, Lane, PeerRole, Time, To};
-use crate::id::{Incarnation, NodeId};
 use crate::service::ring::chunk_store;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};

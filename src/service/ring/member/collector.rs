@@ -7,11 +7,11 @@
 use super::env::{Env, time_for};
 use super::readers::Readers;
 use super::signal::{Asker, Heard, Host, Signal};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::service::ring::chunk_store::{Delete, Head, Mark, Request};
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::ids::PartId;
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

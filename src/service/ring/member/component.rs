@@ -26,13 +26,14 @@ use super::scrubber::Scrubber;
 use super::signal::{Asker, ClientId, Decided, Delivery, Failure, Found, Host, Signal, Source, Timer, Touched};
 use super::steward::Steward;
 use super::view::RingView;
+use crate::base::error::{CallError, Fault};
+use crate::base::event::{AnyEvent, EventType};
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::time::Time;
 use crate::component::{
     Answers, Call, Context, Input, Inspection, Manifest, NetComponent, PeerChange, PeerRole, Reply, RestartPolicy,
     Zones,
 };
-use crate::error::{CallError, Fault};
-use crate::event::{AnyEvent, EventType};
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::VoterSet;
 use crate::protocol::replicated_log::{
@@ -45,7 +46,6 @@ use crate::service::ring::old_data::conversion::Conversion;
 use crate::service::ring::text::json::{JsonRequest, LabelledPush};
 use crate::service::ring::text::reply::{RingReply, fenced, removed};
 use crate::service::ring::text::{RequestParser, RingRequest};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Settings of a member of the ring.
 
+use crate::base::time::Time;
 use crate::protocol::client_access::ClientAccess;
 use crate::service::ring::durability::Durability;
-use crate::time::Time;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 

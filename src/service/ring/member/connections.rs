@@ -15,16 +15,16 @@
 
 use super::caller::{Caller, Ending, Form};
 use super::signal::ClientId;
-use crate::access_key::{AccessKey, name_in};
+use crate::base::access_key::{AccessKey, name_in};
+use crate::base::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
+use crate::base::time::Time;
 use crate::component::{StreamId, StreamInput, StreamOp};
-use crate::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
 use crate::protocol::client_access::ClientAccess;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey, NumberedKeys};
 use crate::service::ring::catalog::Labels;
 use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::reply::{ErrorCode, RingReply, error, error_with_code};
 use crate::service::ring::text::{AfterError, InvalidRequest, ParsedInput, RequestParser, RingRequest};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};

@@ -11,14 +11,14 @@ use super::env::Env;
 use super::message::Request;
 use super::signal::{Asker, ClientId, Found, Heard, Host};
 use super::sources::HAS_TIMEOUT;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
+use crate::base::words::counted;
 use crate::service::ring::catalog::{Answer, File, NodeState, Page, Query};
 use crate::service::ring::chunk_store::{self, StoreError};
 use crate::service::ring::ids::PartId;
 use crate::service::ring::text::reply::{self, RingReply, error};
 use crate::service::ring::what_if::AvailabilitySummary;
-use crate::time::Time;
-use crate::words::counted;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -5,9 +5,9 @@
 
 use super::env::Env;
 use super::signal::Host;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::service::ring::netmap::NodeStatus;
-use crate::time::Time;
 use std::time::Duration;
 
 /// Time in which a leader with a ring enters it, or imports more files of the first ring.

@@ -3,9 +3,9 @@
 use super::env::{Env, time_for};
 use super::reconciler::Reconciler;
 use super::signal::{Host, Signal};
+use crate::base::time::Time;
 use crate::service::ring::chunk_store::{Damage, TakeDamage};
 use crate::service::ring::ids::PushId;
-use crate::time::Time;
 
 /// See the module.
 #[derive(Default)]

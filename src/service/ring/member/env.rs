@@ -9,9 +9,9 @@ use super::message::Request;
 use super::signal::{Asker, ClientId, Decided, Failure, Host, OpenQuery, Signal};
 use super::spread::is_crowded;
 use super::topology::Topology;
+use crate::base::error::{CallError, Effect};
+use crate::base::id::NodeId;
 use crate::component::{Context, Time, Zones};
-use crate::error::{CallError, Effect};
-use crate::id::NodeId;
 use crate::protocol::access_keys::fence_of;
 use crate::protocol::replicated_log::{
     Consistency, KEY_SUPERSEDED, KEYS_FULL, NO_ROOM, NumberedKeys, Propose, RequestKey,

@@ -12,7 +12,8 @@ use super::message::Fetch;
 use super::read_windows::ReadKind;
 use super::signal::{Asked, Asker, Heard, Host, Source};
 use super::sources;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::service::ring::catalog::{ChunkRecord, NodeState};
 use crate::service::ring::chunk_store::{Head, Request, Response, Seal, StoreError};
 use crate::service::ring::durability::Durability;
@@ -20,7 +21,6 @@ use crate::service::ring::hashing::Hash;
 use crate::service::ring::ids::PartId;
 use crate::service::ring::part_layout::BLOCK_BYTES;
 use crate::service::ring::pull::{AHEAD_MAX, Pull, PullOutput};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

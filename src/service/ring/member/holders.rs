@@ -2,7 +2,7 @@
 
 use super::env::{Env, unavailable};
 use super::signal::Host;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use crate::service::ring::netmap::NodeStatus;
 use crate::service::ring::text::reply::RequestError;
 use std::collections::BTreeSet;

@@ -2,15 +2,15 @@
 
 use super::env::{Env, unavailable};
 use super::signal::{ClientId, Host, Signal};
-use crate::access_key::{
+use crate::base::access_key::{
     AccessKey, CONFIRM_TIMEOUT, CONFIRMED_FOR, KeyRing, Need, READ_PAUSE, Right, UNCONFIRMED, UNKNOWN,
 };
+use crate::base::time::Time;
 use crate::protocol::access_keys::question;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::reply::{self, ErrorCode, error_with_code};
-use crate::time::Time;
 use std::time::Duration;
 
 /// A request in progress is cut if its key was not confirmed for this time.

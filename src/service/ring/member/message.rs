@@ -9,7 +9,7 @@
 //!
 //! Every request ends with one answer, with the end of the receiving incarnation, or at its deadline.
 
-use crate::id::{Incarnation, NodeId};
+use crate::base::id::{Incarnation, NodeId};
 use crate::service::ring::catalog::Extent;
 use crate::service::ring::chunk_store::{self, Response, StoreError};
 use crate::service::ring::ids::{PartId, PushId};
@@ -77,4 +77,4 @@ pub struct Fetch {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(ring_chunk_message: Message);
+crate::base::codec::pinned::pinned!(ring_chunk_message: Message);

@@ -20,15 +20,15 @@ use super::env::{Env, time_for};
 use super::message::{Fetch, Request};
 use super::signal::{Asker, Decided, Found, Heard, Host};
 use super::spread::spread;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::component::Zones;
-use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::catalog::{Answer, Command, Extent, NodeState, Outcome, Page, PartMove, Query};
 use crate::service::ring::chunk_store::StoreError;
 use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::netmap::NodeStatus;
 use crate::service::ring::rebalance::{RebalanceState, RebalanceStatus, USUAL_RATE};
-use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 

@@ -3,12 +3,12 @@
 use super::entry::Entry;
 use super::env::{Env, TIMEOUT, unavailable};
 use super::signal::{Asker, ClientId, Decided, Failure, Host};
+use crate::base::time::Time;
 use crate::service::ring::catalog::{Command, Labels, Refusal};
 use crate::service::ring::ids::PushId;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::json;
 use crate::service::ring::text::reply::{RingReply, refused};
-use crate::time::Time;
 
 /// See the module.
 #[derive(Default)]

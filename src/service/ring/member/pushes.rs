@@ -19,7 +19,8 @@ use super::new_uploads::NewUploads;
 use super::puts::{Length, Puts, WINDOW};
 use super::signal::{Asker, ClientId, Decided, Failure, Found, Heard, Host};
 use super::stream::Stream;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::protocol::replicated_log::{Consistency, NO_ROOM};
 use crate::service::ring::catalog::{Answer, Command, Labels, NewFile, Outcome, Query, Refusal};
 use crate::service::ring::chunk_store::StoreError;
@@ -32,7 +33,6 @@ use crate::service::ring::text::json::{LabelledPush, PushTarget};
 use crate::service::ring::text::reply::{
     ErrorCode, RequestError, RingReply, conflict, error, error_with_code, hex, refused,
 };
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,14 +3,14 @@
 use super::env::{Env, time_for};
 use super::signal::{Asker, ClientId, Host};
 use super::spread::{interleave, spread};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::service::ring::catalog::{Chunk, ChunkRecord, Extent};
 use crate::service::ring::chunk_store::{Head, Request, Seal};
 use crate::service::ring::hashing::{FileHasher, Hash};
 use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::part_layout::PartLayout;
 use crate::service::ring::placement::{choose_nodes, replica_nodes};
-use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;

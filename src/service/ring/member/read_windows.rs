@@ -4,7 +4,7 @@
 //! request keeps its place in the window until its answer arrives, also if nobody waits for it any more. Further requests
 //! wait on this node, where they cost nothing and can be cancelled.
 
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use std::collections::BTreeMap;
 
 /// The windows of all nodes for the bulk reads of one holder add up to about so many bytes. Short reads add half of that.

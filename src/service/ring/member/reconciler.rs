@@ -13,13 +13,13 @@ use super::env::{Env, TIMEOUT, time_for};
 use super::fetches::{End, Fetches, Reason};
 use super::message::Fetch;
 use super::signal::{Asker, Found, Host, Signal, Timer};
+use crate::base::time::Time;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::catalog::{Answer, Change, ChunkRecord, NodeState, Page, Query, Standing, Verdict};
 use crate::service::ring::chunk_store::{
     CatalogOpened, Head, Held, Inventory, Label, Labelled, Relabel, StoreError, Survey, Tidy,
 };
 use crate::service::ring::ids::{PartId, PushId};
-use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -475,7 +475,7 @@ fn labelled(push: PushId, standing: Option<Standing>, env: &Env<'_, '_, impl Hos
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{Incarnation, IncarnationNumber, NodeId};
+    use crate::base::id::{Incarnation, IncarnationNumber, NodeId};
 
     #[test]
     fn a_loss_counts_only_if_it_is_newer_than_the_question_and_than_each_start_of_a_node() {

@@ -2,9 +2,9 @@
 
 use super::env::{Env, TIMEOUT, time_for};
 use super::signal::{Asker, Host, Signal};
+use crate::base::time::Time;
 use crate::service::ring::chunk_store::{Held, Inventory, Request};
 use crate::service::ring::ids::PushId;
-use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
 

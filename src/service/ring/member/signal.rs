@@ -2,10 +2,10 @@
 
 use super::guard::Attempt;
 use super::message::Message;
-use crate::access_key::KeyRing;
+use crate::base::access_key::KeyRing;
+use crate::base::error::CallError;
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{NetComponent, Time};
-use crate::error::CallError;
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::replicated_log::{Consistency, LevelStatus, ReplicaStatus};
 use crate::protocol::replicated_map::{KeyPage, KeyValue};
 use crate::service::ring::catalog::{Answer, Outcome, Query, Refusal};

@@ -4,7 +4,7 @@ use super::env::{Env, time_for};
 use super::message::Request;
 use super::read_windows::ReadKind;
 use super::signal::{Asked, Asker, Heard, Host};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use crate::service::ring::chunk_store::{self, Response};
 use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::part_layout::BLOCK_BYTES;

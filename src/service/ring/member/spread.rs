@@ -1,7 +1,7 @@
 //! Keeps the copies of a chunk in different zones. Nothing changes if all nodes share a zone, or no two do.
 
+use crate::base::id::NodeId;
 use crate::component::Zones;
-use crate::id::NodeId;
 
 /// Orders nodes so that the zones take turns. Neighbours then back each other, and equal zones get equal loads.
 pub(super) fn interleave(ring: &[NodeId], zones: &Zones) -> Vec<NodeId> {

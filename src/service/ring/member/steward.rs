@@ -8,12 +8,12 @@
 
 use super::env::{Env, TIMEOUT};
 use super::signal::{Asker, Decided, Host};
-use crate::id::{Incarnation, NodeId};
-use crate::lifetime::{Measured, Stopwatch};
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::lifetime::{Measured, Stopwatch};
+use crate::base::time::Time;
 use crate::protocol::replicated_log::{Consistency, LogMembers, RemoveMember};
 use crate::service::ring::catalog::{Command, NodeChange, NodeState, Query, RingNode};
 use crate::service::ring::netmap::NodeStatus;
-use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

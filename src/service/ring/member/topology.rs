@@ -1,10 +1,10 @@
 //! The ring's nodes: their order and states from the catalog, and whether they answer this node.
 
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::component::Members;
-use crate::id::NodeId;
 use crate::service::ring::catalog::{NodeState, Overview, RingNode};
 use crate::service::ring::netmap::NodeStatus;
-use crate::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

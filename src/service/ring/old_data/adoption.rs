@@ -17,8 +17,8 @@
 use super::first_ring;
 use super::manifest::{FileManifest, ManifestState};
 use super::part_log::{PartLocation, PartRecord, ScanItem, Scanner};
+use crate::base::error::Fault;
 use crate::component::DiskOp;
-use crate::error::Fault;
 use crate::service::ring::catalog::ChunkRecord;
 use crate::service::ring::chunk_store::disk::{self, Effects, STAGE, Waiter, chunk_path};
 use crate::service::ring::chunk_store::index::parts_of;

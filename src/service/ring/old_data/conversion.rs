@@ -8,14 +8,14 @@
 //! repeated by the next leader: the catalog skips a file that it has, and refuses all imports once it is open. Files pause until then.
 
 use super::first_ring::{self, Imported, PREFIX};
-use crate::error::CallError;
+use crate::base::error::CallError;
+use crate::base::time::Time;
 use crate::protocol::replicated_log::{Consistency, LevelRequest, LevelStatus};
 use crate::protocol::replicated_map::{Commit, KeyPage, List, ReadResult, Transaction, TxnOutcome};
 use crate::service::ring::catalog::{Command, LEVEL, Query};
 use crate::service::ring::member::default_copies;
 use crate::service::ring::member::env::{Env, TIMEOUT};
 use crate::service::ring::member::signal::{Asker, Decided, Host, Signal};
-use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
 

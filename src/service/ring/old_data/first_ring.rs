@@ -1,7 +1,7 @@
 //! Reads what the first ring, of the releases 4a6ecef and c7e58cf, has stored in the replicated map.
 
 use super::manifest::{FILES, FileManifest, ManifestError, ManifestState, OLD, PUSHES};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use crate::protocol::replicated_map::KeyValue;
 use crate::service::ring::catalog::{
     Chunk, Command, Content, Extent, File, FirstFile, Labels, NodeState, Place, RingNode,
@@ -115,4 +115,4 @@ pub fn file(manifest: &FileManifest, mut members: BTreeSet<NodeId>) -> File {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(ring_topology: RingMembership);
+crate::base::codec::pinned::pinned!(ring_topology: RingMembership);

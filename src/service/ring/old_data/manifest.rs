@@ -13,7 +13,7 @@
 //! **Bounds.** An encoded manifest has at most [`MANIFEST_BYTES_MAX`] bytes, plus the file name if the name is too
 //! long for the map key.
 
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use crate::service::ring::decode::whole;
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::ids::PushId;
@@ -233,12 +233,12 @@ fn decoded(bytes: &[u8]) -> Result<Decoded, ManifestError> {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(ring_manifest: Fields, Origin);
+crate::base::codec::pinned::pinned!(ring_manifest: Fields, Origin);
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::id::Incarnation;
+    use crate::base::id::Incarnation;
     use proptest::prelude::*;
 
     pub(crate) fn manifest(name: &str, version: u64, size: u64, slots: &[u64]) -> FileManifest {

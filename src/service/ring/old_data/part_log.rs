@@ -255,7 +255,7 @@ pub fn scan(bytes: &[u8]) -> Vec<ScanItem> {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(ring_part_log: PartRecord);
+crate::base::codec::pinned::pinned!(ring_part_log: PartRecord);
 
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 
 use super::super::name::NameError;
 use super::request_error::{ErrorCode, RequestError, UNKNOWN, explanation};
-use crate::error::Effect;
+use crate::base::error::Effect;
 
 /// The reason why a request of a ring's client has failed. [`ClientError::effect`] returns whether it took effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

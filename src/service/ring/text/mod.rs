@@ -46,7 +46,7 @@
 //! | `stream` in place of `<size>`, then frames | the same. A frame is a line with its length, and so many bytes. The length 0 completes the file. Empty lines before a length are ignored |
 //! | `FILE PUSH json <JSON>`, then the bytes, then a line with labels | the same: see [`json`] |
 //! | `FILE JSON <JSON>` | labels, folders, uploads and sessions: see [`json`] |
-//! | `NODE SIGNING-KEYS <2\|4>` | the [signing keys](crate::access_key::AccessKey::signing_key) for S3 signatures of that version, encoded, in lines of hexadecimal digits; `OK`. No access key may ask |
+//! | `NODE SIGNING-KEYS <2\|4>` | the [signing keys](crate::base::access_key::AccessKey::signing_key) for S3 signatures of that version, encoded, in lines of hexadecimal digits; `OK`. No access key may ask |
 //! | `FILE PULL <name>` | the bytes, and closes; `ERR file not found` |
 //! | `FILE GET <offset> <length> <name>` | `OK <length> of <size> v<version>`, then `<length>` bytes |
 //! | `FILE STAT <name>` | `OK <size> <root> v<version> parts=<n> copies=<n> mtime=<ms> state=<state>` |

@@ -5,7 +5,7 @@ use super::expected_version::ExpectedVersion;
 use super::json::{JsonRequest, LabelledPush};
 use super::request::{AfterError, ChunkName, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX};
 use super::request_error::INVALID_JSON;
-use crate::access_key::SignatureVersion;
+use crate::base::access_key::SignatureVersion;
 
 /// Maximum number of names in one page of a list.
 const LIST_MAX: u32 = 1000;

@@ -8,8 +8,8 @@ use super::super::rebalance::{RebalanceState, RebalanceStatus};
 use super::super::what_if::AvailabilitySummary;
 use super::client_replies::{FOLDER_COLUMNS, FileRow, FileStat, ListLine, PushReceipt, RangeHeader};
 use super::request::{ChunkName, escaped};
-use crate::access_key::KeyRing;
-use crate::id::NodeId;
+use crate::base::access_key::KeyRing;
+use crate::base::id::NodeId;
 use bytes::Bytes;
 use std::fmt::{self, Write};
 

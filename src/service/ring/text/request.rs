@@ -3,7 +3,7 @@
 use super::super::name::{FileName, percent_encode};
 use super::expected_version::ExpectedVersion;
 use super::json::{JsonRequest, LabelledPush, to_json};
-use crate::access_key::SignatureVersion;
+use crate::base::access_key::SignatureVersion;
 use std::fmt;
 
 /// Largest file that a line may announce, in bytes.

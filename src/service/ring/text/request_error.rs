@@ -1,6 +1,6 @@
 //! Why a request failed, for people and for programs.
 
-use crate::error::Effect;
+use crate::base::error::Effect;
 use std::fmt;
 use thiserror::Error;
 

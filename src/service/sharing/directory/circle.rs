@@ -5,8 +5,8 @@ use super::feed::Feed;
 use super::loans::{ClusterShares, Loans};
 use super::refusals::OwnerRefusals;
 use super::sessions::PeerSessions;
-use crate::codec::Undecodable;
-use crate::codec::put_head;
+use crate::base::codec::Undecodable;
+use crate::base::codec::put_head;
 use crate::protocol::replicated_log::{Fields, Pieces};
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{PersonId, PictureId, SEALED_SECRET_BYTES};
@@ -356,4 +356,4 @@ impl Circle {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(sharing_snapshot: Circle);
+crate::base::codec::pinned::pinned!(sharing_snapshot: Circle);

@@ -1,11 +1,12 @@
 //! The component that answers peers on a node's port.
 
 use super::state::{DirectoryChange, DirectoryEntry, DirectoryQuery, DueWork};
-use crate::codec::why_undecodable;
+use crate::base::codec::why_undecodable;
+use crate::base::error::{CallError, Fault};
+use crate::base::event::EventType;
+use crate::base::id::Kind;
+use crate::base::time::Time;
 use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply};
-use crate::error::{CallError, Fault};
-use crate::event::EventType;
-use crate::id::Kind;
 use crate::protocol::replicated_log::{Consistency, LogLeader, Propose, Query, ReadDate};
 use crate::service::sharing::channel::PROTOCOL;
 use crate::service::sharing::error::{Refusal, SharingError};
@@ -16,7 +17,6 @@ use crate::service::sharing::secret::{Entropy, Secret, encode};
 use crate::service::sharing::wire::{
     Action, Command, Conditional, FeedCursor, Introduction, InvitationTerms, PeerRequest, PeerResponse, Precondition,
 };
-use crate::time::Time;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use std::time::Duration;

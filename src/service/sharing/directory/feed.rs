@@ -1,7 +1,7 @@
 //! The records of a circle, indexed by their last change and by their deadline.
 
-use crate::codec::Undecodable;
-use crate::codec::put_head;
+use crate::base::codec::Undecodable;
+use crate::base::codec::put_head;
 use crate::protocol::replicated_log::{Fields, Pieces};
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::PersonId;

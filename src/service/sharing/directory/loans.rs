@@ -6,7 +6,7 @@
 
 use super::EntryContext;
 use super::feed::Feed;
-use crate::codec::Undecodable;
+use crate::base::codec::Undecodable;
 use crate::protocol::replicated_log::{Fields, Pieces};
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{PersonId, PictureId, SEALED_SECRET_BYTES, Signed};

@@ -57,7 +57,7 @@ pub struct ShareReleased {
 }
 
 #[cfg(feature = "lab")]
-impl crate::event::Event for ShareReleased {
+impl crate::base::event::Event for ShareReleased {
     const NAME: &'static str = "share_released";
 }
 

@@ -4,7 +4,7 @@
 
 use super::EntryContext;
 use super::feed::Feed;
-use crate::codec::Undecodable;
+use crate::base::codec::Undecodable;
 use crate::protocol::replicated_log::{Fields, Pieces};
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::PersonId;

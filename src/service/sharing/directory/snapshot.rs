@@ -2,7 +2,7 @@
 
 use super::circle::Circle;
 use super::refusals::OwnerRefusals;
-use crate::codec::put_head;
+use crate::base::codec::put_head;
 use crate::protocol::replicated_log::{FieldPlace, Pieces};
 use crate::service::sharing::records::CircleId;
 use crate::service::sharing::secret::Secret;

@@ -313,4 +313,4 @@ impl StateMachine for DirectoryState {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(sharing_entry: DirectoryEntry);
+crate::base::codec::pinned::pinned!(sharing_entry: DirectoryEntry);

@@ -2,6 +2,7 @@
 
 use super::catalog::Catalog;
 use super::mirror::Mirror;
+use crate::base::time::Time;
 use crate::service::sharing::error::{Refusal, SharingError, require};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
 use crate::service::sharing::records::{
@@ -9,7 +10,6 @@ use crate::service::sharing::records::{
 };
 use crate::service::sharing::secret::Entropy;
 use crate::service::sharing::wire::{Action, FeedCursor};
-use crate::time::Time;
 use bytes::Bytes;
 use std::fmt;
 use std::time::Duration;

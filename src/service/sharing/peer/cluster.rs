@@ -1,11 +1,11 @@
 //! The connection to the cluster. Uses one node at a time, and moves to the next node after a failure.
 
 use super::connection::{Dialer, PeerConnection};
+use crate::base::time::Time;
 use crate::component::{Context, NetComponent, StreamId, StreamInput};
 use crate::service::sharing::error::Refusal;
 use crate::service::sharing::identity::{ExchangeKey, PictureId};
 use crate::service::sharing::wire::PeerResponse;
-use crate::time::Time;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! An outgoing channel to a node or to another peer. Sends the `Hello` as soon as the handshake is complete.
 
+use crate::base::time::Time;
 use crate::component::{Context, NetComponent, StreamId, StreamInput, StreamOp};
 use crate::service::sharing::channel::{Channel, ChannelCodec, ChannelEnd, PROTOCOL};
 use crate::service::sharing::identity::{ExchangeKey, Identity};
 use crate::service::sharing::secret::Entropy;
 use crate::service::sharing::wire::{Hello, Introduction, PeerRequest, PeerResponse};
-use crate::time::Time;
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;

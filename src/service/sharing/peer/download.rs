@@ -8,10 +8,10 @@ use super::cluster::Topic;
 use super::connection::PeerConnection;
 use super::files::{self, DiskOutput, FileKind};
 use super::steps::{AfterDisk, PeerComponent, PeerResources};
+use crate::base::time::Time;
 use crate::component::{Context, DiskOp, StreamId, StreamInput};
 use crate::service::sharing::records::{CopyState, Picture};
 use crate::service::sharing::wire::{PeerRequest, PeerResponse};
-use crate::time::Time;
 use std::io;
 use std::time::Duration;
 

@@ -8,11 +8,11 @@
 
 use super::calls::{GrantStart, OwnerDecisions, PeerOperation};
 use super::mirror::Mirror;
+use crate::base::time::Time;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::records::Records;
 use crate::service::sharing::wire::{Action, Precondition};
-use crate::time::Time;
 use std::collections::BTreeMap;
 
 const REFUSALS_MAX: usize = 1 << 16;

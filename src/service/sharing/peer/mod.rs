@@ -68,6 +68,6 @@ pub enum Mutant {
 pub struct ViewOpening(pub super::identity::PictureId, pub bool);
 
 #[cfg(feature = "lab")]
-impl crate::event::Event for ViewOpening {
+impl crate::base::event::Event for ViewOpening {
     const NAME: &'static str = "view_opening";
 }

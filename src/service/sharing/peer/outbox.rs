@@ -3,10 +3,10 @@
 //! One command is in flight at a time. A command that was sent once is repeated until the directory answers, also after its
 //! deadline. Otherwise the peer would not know whether a view was counted.
 
+use crate::base::time::Time;
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{ExchangeKey, Identity};
 use crate::service::sharing::wire::{Action, Command, CommandOutcome, PeerRequest, Reservation};
-use crate::time::Time;
 use std::collections::VecDeque;
 use std::time::Duration;
 

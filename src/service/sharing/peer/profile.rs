@@ -82,4 +82,4 @@ pub struct Config {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(sharing_profile: Profile);
+crate::base::codec::pinned::pinned!(sharing_profile: Profile);

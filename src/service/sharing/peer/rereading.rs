@@ -4,8 +4,8 @@
 //! with other changes. No cursor shows that.
 
 use super::mirror::Mirror;
+use crate::base::time::Time;
 use crate::service::sharing::wire::FeedCursor;
-use crate::time::Time;
 use std::time::Duration;
 
 /// So many records have a few megabytes. A larger mirror trusts its position.

@@ -22,7 +22,7 @@ pub struct ColourChunks {
 
 impl ColourChunks {
     /// Returns whether a format that has only ICC profiles would show other colours.
-    pub(in super::super) fn needs_png(&self) -> bool {
+    pub(in crate::service::stego) fn needs_png(&self) -> bool {
         let differs = |number: u32, usual: u32| number.abs_diff(usual) > 1000;
         let has_own_numbers: bool = self.gamma.is_some_and(|gamma| differs(gamma, SRGB_GAMMA))
             || self.chromaticities.iter().flatten().zip(SRGB_CHROMATICITIES).any(|(it, usual)| differs(*it, usual));

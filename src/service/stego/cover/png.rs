@@ -12,11 +12,11 @@ use std::io::Cursor;
 const PROFILE_BYTES_MAX: usize = 16 << 20;
 
 /// A PNG whose rows are decoded on demand.
-pub(in super::super) struct PngRows<'a> {
+pub(in crate::service::stego) struct PngRows<'a> {
     reader: png::Reader<Cursor<&'a [u8]>>,
-    pub(in super::super) width: u32,
-    pub(in super::super) height: u32,
-    pub(in super::super) layout: Layout,
+    pub(in crate::service::stego) width: u32,
+    pub(in crate::service::stego) height: u32,
+    pub(in crate::service::stego) layout: Layout,
     notes: Vec<&'static str>,
 }
 
@@ -77,7 +77,11 @@ pub(super) fn header(bytes: &[u8], limits: &ImageLimits) -> Result<(u32, u32, La
 }
 
 impl<'a> PngRows<'a> {
-    pub(in super::super) fn open(bytes: &'a [u8], limits: &ImageLimits, first_frame: bool) -> Result<Self, Error> {
+    pub(in crate::service::stego) fn open(
+        bytes: &'a [u8],
+        limits: &ImageLimits,
+        first_frame: bool,
+    ) -> Result<Self, Error> {
         let reader = decoder(bytes, limits)?.read_info().map_err(fault)?;
         let info = reader.info();
         let layout = layout(&reader);
@@ -99,18 +103,18 @@ impl<'a> PngRows<'a> {
     }
 
     /// Returns whether rows can be read in order. An interlaced image must be decoded as a whole.
-    pub(in super::super) fn is_in_order(&self) -> bool {
+    pub(in crate::service::stego) fn is_in_order(&self) -> bool {
         !self.reader.info().interlaced
     }
 
     /// Returns the next row, or `None` after the last row.
-    pub(in super::super) fn next_row(&mut self) -> Result<Option<Cow<'_, [u8]>>, Error> {
+    pub(in crate::service::stego) fn next_row(&mut self) -> Result<Option<Cow<'_, [u8]>>, Error> {
         let row = self.reader.next_row().map_err(fault)?;
         Ok(row.map(|row| Cow::Owned(row.data().to_vec())))
     }
 
     /// All pixels.
-    pub(in super::super) fn all(&mut self) -> Result<Vec<u8>, Error> {
+    pub(in crate::service::stego) fn all(&mut self) -> Result<Vec<u8>, Error> {
         let size = self.reader.output_buffer_size().ok_or(Error::TooManyBytes)?;
         let mut pixels = vec![0; size];
         let frame = self.reader.next_frame(&mut pixels).map_err(fault)?;

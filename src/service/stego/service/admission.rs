@@ -4,16 +4,16 @@
 //! of the binary protocol or an `Auth` of the JSON protocol. Until then it may send only short messages.
 //!
 //! At the connection limit, a new connection replaces an idle connection:
-//! [`ConnectionLimit`](crate::connection_limit::ConnectionLimit) decides which.
+//! [`ConnectionLimit`](crate::base::connection_limit::ConnectionLimit) decides which.
 
 use super::clients::TaskConnection;
 use super::component::{Cx, StegoService};
 use super::dispatch::ReplyRecipient;
 use super::request::{TaskRejection, TaskReply, TaskRequest};
 use super::task::TaskId;
+use crate::base::connection_limit::NoRoom;
+use crate::base::time::Time;
 use crate::component::{StreamId, StreamOp};
-use crate::connection_limit::NoRoom;
-use crate::time::Time;
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -11,12 +11,12 @@ use super::message::{Message, TaskAssigned};
 use super::request::{TaskRejection, TaskReply};
 use super::servers::LeaderState;
 use super::task::{Assignment, ImageHash, OwnerHash, TaskId};
+use crate::base::error::CallError;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use crate::component::{Lane, To};
-use crate::error::CallError;
-use crate::id::NodeId;
 use crate::protocol::election;
 use crate::protocol::replicated_map::{Condition, Transaction, TxnOutcome};
-use crate::time::Time;
 
 /// Maximum number of concurrent reassignments, so that a server failure does not fill the log's queue.
 const ANEW_MAX: usize = 512;

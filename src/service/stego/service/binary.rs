@@ -4,9 +4,9 @@
 use super::request::{TaskInput, TaskRejection, TaskReply, TaskRequest};
 use super::stats::StegoStats;
 use super::task::{Assignment, FencingToken, ImageHash, OwnerHash, OwnerKey, TaskId};
-use crate::codec::{put_head, take_head};
+use crate::base::codec::{put_head, take_head};
+use crate::base::time::Time;
 use crate::service::stego::Format;
-use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -161,7 +161,7 @@ pub fn decode_answer(body: &Bytes) -> Option<TaskReply> {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(stego_client: BinaryRequest, BinaryReply);
+crate::base::codec::pinned::pinned!(stego_client: BinaryRequest, BinaryReply);
 
 #[cfg(test)]
 mod tests {

@@ -13,13 +13,13 @@ use super::servers::{LeaderState, ServerLoad, StegoServers};
 use super::stats::StegoStats;
 use super::task::TaskId;
 use super::workers::Workers;
+use crate::base::error::Fault;
+use crate::base::event::EventType;
+use crate::base::id::Incarnation;
 use crate::component::{
     Context, Input, Inspection, Lane, LoadSample, Manifest, NetComponent, PeerChange, RestartPolicy, RunMode, StreamId,
     To, Token,
 };
-use crate::error::Fault;
-use crate::event::EventType;
-use crate::id::Incarnation;
 use crate::protocol::election::{ActiveTasks, LeaderElected, LeaderLost, score::score};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::replicated_log::ReplicaDisabled;
@@ -91,7 +91,7 @@ impl StegoService {
             workers: Workers::new(config.workers, config.queue_max),
             stats,
             config,
-            me: Incarnation::new(crate::id::NodeId(0), 0),
+            me: Incarnation::new(crate::base::id::NodeId(0), 0),
             servers: StegoServers::default(),
             history: TaskHistory::default(),
             leader: None,
@@ -182,7 +182,7 @@ impl StegoService {
         }
     }
 
-    fn event(&mut self, event: &crate::event::AnyEvent, cx: Cx<'_, '_>) {
+    fn event(&mut self, event: &crate::base::event::AnyEvent, cx: Cx<'_, '_>) {
         if let Some(suspicion) = event.get::<Suspicion>() {
             self.servers.suspect(suspicion.incarnation, suspicion.suspected);
             self.look_after(cx);

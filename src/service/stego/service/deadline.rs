@@ -4,7 +4,7 @@
 //! the task through another server. Each request therefore carries a deadline on the clock of its
 //! receiver, and the receiver ignores requests that arrive later.
 
-use crate::time::Time;
+use crate::base::time::Time;
 use std::time::Duration;
 
 /// A reading of another machine's clock, and when it arrived here.

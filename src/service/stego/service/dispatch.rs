@@ -5,10 +5,10 @@ use super::component::{Cx, StegoService};
 use super::message::Message;
 use super::request::{TaskRejection, TaskReply, TaskRequest};
 use super::task::CLIENT_BYTES_MAX;
+use crate::base::error::CallError;
+use crate::base::id::Incarnation;
+use crate::base::time::Time;
 use crate::component::{Answers, Call, Lane, Reply, StreamId, To};
-use crate::error::CallError;
-use crate::id::Incarnation;
-use crate::time::Time;
 
 /// Where the answer to a request goes.
 #[derive(Clone, PartialEq, Eq, Debug)]

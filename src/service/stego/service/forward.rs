@@ -6,8 +6,8 @@ use super::dispatch::ReplyRecipient;
 use super::message::Message;
 use super::request::{TaskRejection, TaskReply};
 use super::task::Assignment;
+use crate::base::time::Time;
 use crate::component::{Lane, To};
-use crate::time::Time;
 use std::collections::BTreeMap;
 
 /// Maximum number of concurrent forwarded requests. Further clients have to retry.

@@ -2,8 +2,8 @@
 //! server's own transactions are applied before the watch reports them. This module does no I/O.
 
 use super::task::{Assignment, OwnerHash, TaskId};
-use crate::id::NodeId;
-use crate::time::Time;
+use crate::base::id::NodeId;
+use crate::base::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -121,7 +121,7 @@ impl TaskHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::Incarnation;
+    use crate::base::id::Incarnation;
     use crate::protocol::election::Epoch;
 
     fn task(request: u64) -> TaskId {

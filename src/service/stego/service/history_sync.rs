@@ -7,7 +7,7 @@ use super::request::{TaskRejection, TaskReply};
 use super::task::{Assignment, FencingToken, OwnerHash, PREFIX, TaskId};
 use super::tasks::Removal;
 use super::workers::QueuedTask;
-use crate::error::CallError;
+use crate::base::error::CallError;
 use crate::protocol::replicated_log::Consistency;
 use crate::protocol::replicated_map::{self as map, KeyPage, KeyValue, MapChanges, ReadResult, TxnOutcome};
 use bytes::Bytes;

@@ -3,9 +3,9 @@
 use super::request::TaskRejection;
 use super::servers::ServerLoad;
 use super::task::{Assignment, ImageHash, OwnerHash, TaskId};
-use crate::event::Event;
-use crate::id::Incarnation;
-use crate::time::Time;
+use crate::base::event::Event;
+use crate::base::id::Incarnation;
+use crate::base::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -110,4 +110,4 @@ impl Event for TaskRecorded {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(stego_message: Message);
+crate::base::codec::pinned::pinned!(stego_message: Message);

@@ -2,8 +2,8 @@
 
 use super::stats::StegoStats;
 use super::task::{Assignment, FencingToken, ImageHash, OwnerHash, OwnerKey, TaskId};
+use crate::base::time::Time;
 use crate::service::stego::Format;
-use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

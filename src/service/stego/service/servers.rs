@@ -1,8 +1,8 @@
 //! Tracks the liveness and load of all servers, and chooses the server for the next task. This module does no I/O.
 
 use super::deadline::RemoteClock;
-use crate::id::{Incarnation, NodeId};
-use crate::time::Time;
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::time::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Task ids and assignments.
 
-use crate::id::Incarnation;
+use crate::base::id::Incarnation;
 use crate::protocol::election::Epoch;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -122,7 +122,7 @@ impl Assignment {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(stego_history: Assignment);
+crate::base::codec::pinned::pinned!(stego_history: Assignment);
 
 #[cfg(test)]
 mod tests {
@@ -139,8 +139,8 @@ mod tests {
 
     #[test]
     fn assignments_of_earlier_versions_are_read() {
-        let epoch = Epoch { number: 7, leader: crate::id::NodeId(1) };
-        let server = Incarnation::new(crate::id::NodeId(2), 3);
+        let epoch = Epoch { number: 7, leader: crate::base::id::NodeId(1) };
+        let server = Incarnation::new(crate::base::id::NodeId(2), 3);
         let assignment =
             Assignment { server, address: "a:1".into(), epoch, attempt: 2, image: Some([9; 32]), owner: None };
         let encoded = assignment.encoded();

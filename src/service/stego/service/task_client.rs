@@ -298,7 +298,7 @@ fn is_final(why: &TaskRejection) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{Incarnation, NodeId};
+    use crate::base::id::{Incarnation, NodeId};
     use crate::protocol::election::Epoch;
     use crate::service::stego::Format;
 

@@ -3,13 +3,13 @@
 use super::component::StegoService;
 use super::frame::{HEAD_BYTES, head};
 use super::{Config, TaskRejection, TaskReply, TaskRequest, binary};
+use crate::base::id::{Incarnation, NodeId};
+use crate::base::time::Time;
 use crate::component::{ComponentEffect, ErasedInput, StreamId, StreamInput, StreamOp, answer_to};
-use crate::id::{Incarnation, NodeId};
 use crate::protocol::client_access::ClientAccess;
 use crate::protocol::election::{Epoch, LeaderElected};
 use crate::protocol::replicated_map::{Commit, KeyPage, List, ReadResult};
 use crate::protocol::test_driver::{Did, TestDriver};
-use crate::time::Time;
 use bytes::Bytes;
 
 const TOKEN: &str = "0123456789abcdef";

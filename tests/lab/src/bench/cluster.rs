@@ -3,7 +3,7 @@
 use super::children::Child;
 use nodewright::cli::supervise::keep;
 use nodewright::protocol::delivery::Delivery;
-use nodewright::transport::keys::ClusterSecret;
+use nodewright::runtime::transport::keys::ClusterSecret;
 use std::ffi::OsString;
 use std::io;
 use std::net::Ipv4Addr;

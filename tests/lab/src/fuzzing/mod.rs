@@ -27,9 +27,9 @@ pub type FuzzTarget = fn(&[u8]);
 
 /// All fuzz targets by name.
 pub const BODIES: &[(&str, FuzzTarget)] = &[
-    ("frames", nodewright::transport::fuzzing::frames),
-    ("records", nodewright::transport::fuzzing::records),
-    ("handshake", nodewright::transport::fuzzing::handshake),
+    ("frames", nodewright::runtime::transport::fuzzing::frames),
+    ("records", nodewright::runtime::transport::fuzzing::records),
+    ("handshake", nodewright::runtime::transport::fuzzing::handshake),
     ("messages", messages),
     ("config", files::config),
     ("history", files::history),
@@ -57,9 +57,9 @@ fn ring(input: &[u8]) {
 }
 
 fn messages(input: &[u8]) {
-    use nodewright::codec::fuzzing::stays_itself;
+    use nodewright::base::codec::fuzzing::stays_itself;
     nodewright::protocol::delivery::fuzzing::messages(input);
-    nodewright::transport::fuzzing::hellos(input);
+    nodewright::runtime::transport::fuzzing::hellos(input);
     stays_itself::<nodewright::protocol::membership::MembershipMessage>(input);
     stays_itself::<nodewright::protocol::failure_detector::Heartbeat>(input);
     stays_itself::<nodewright::protocol::request::Message>(input);

@@ -134,7 +134,7 @@ const SKIPS: PlantedBug = PlantedBug {
 };
 const OFFERS_AGAIN: PlantedBug = PlantedBug {
     name: "offers-again",
-    property: nodewright::invariants::WATERMARKS_RISE,
+    property: nodewright::base::invariants::WATERMARKS_RISE,
     about: "unstable batches are offered again",
 };
 const UNCONFIRMED: PlantedBug = PlantedBug {

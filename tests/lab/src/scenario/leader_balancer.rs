@@ -4,6 +4,7 @@
 use super::log::{faults, status};
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
+use nodewright::base::time::Time;
 use nodewright::component::{ComponentStack, Factory, LoadSample};
 use nodewright::id::NodeId;
 use nodewright::protocol::election::score;
@@ -13,7 +14,6 @@ use nodewright::protocol::replicated_log::{self as log, LogLeader, ReplicatedLog
 use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
 use nodewright::sim::check::Violation;
 use nodewright::sim::{EventCounts, FaultClass, FaultPlan, NodeIndex, RunResult, Setup, World};
-use nodewright::time::Time;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;

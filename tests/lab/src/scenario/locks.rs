@@ -3,9 +3,10 @@
 
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario};
+use nodewright::base::invariants;
+use nodewright::base::time::Time;
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::error::CallError;
-use nodewright::invariants;
 use nodewright::protocol::replicated_log::{Config, Consistency, ReplicatedLog};
 use nodewright::protocol::replicated_map::{
     AcquireLease, CHANNEL, Commit, CommitFenced, CommitLeased, HeldLease, List, MapState, Mutant, ReleaseLease,
@@ -13,7 +14,6 @@ use nodewright::protocol::replicated_map::{
 };
 use nodewright::sim::check::Violation;
 use nodewright::sim::{CallTicket, EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
-use nodewright::time::Time;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;

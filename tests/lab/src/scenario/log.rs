@@ -16,10 +16,11 @@ use super::changes::{Changes, older_copies};
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
 use bytes::Bytes;
+use nodewright::base::invariants;
+use nodewright::base::time::Time;
 use nodewright::component::{ComponentStack, DiskDone, DiskOp};
 use nodewright::error::CallError;
 use nodewright::id::{Kind, NodeId};
-use nodewright::invariants;
 use nodewright::protocol::replicated_log::{
     Config, Consistency, LogVote, Mutant, NAME, Propose, Query, ReadDate, ReadStatus, RemoveMember, ReplicaStatus,
     SnapshotInstalled, VOTERS_MAX,
@@ -29,7 +30,6 @@ use nodewright::sim::{
     CallTicket, EventCounts, FaultClass, FaultPlan, NodeIndex, RecurringFault, RunResult, Setup, SimTraceEvent,
     SurvivingDisk, World,
 };
-use nodewright::time::Time;
 use register::CommandRegister;
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -7,6 +7,7 @@
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario};
 use bytes::Bytes;
+use nodewright::base::time::Time;
 use nodewright::component::{Call, ComponentStack, Factory};
 use nodewright::error::CallError;
 use nodewright::protocol::replicated_log::{Config, Consistency, LogId, QueryOutcome, ReplicatedLog, StateMachine};
@@ -16,7 +17,6 @@ use nodewright::protocol::replicated_map::{
 };
 use nodewright::sim::check::{Object, TimedCall, Violation, all_hold, linearizable};
 use nodewright::sim::{CallTicket, EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
-use nodewright::time::Time;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -64,7 +64,7 @@ mod voters;
 
 pub use copies::CreationTime;
 
-use nodewright::invariants;
+use nodewright::base::invariants;
 use nodewright::sim::check::Violation;
 use nodewright::sim::{EventCounts, FaultClass, RunResult, Setup, SimTrace, Smallest};
 use std::ops::RangeInclusive;

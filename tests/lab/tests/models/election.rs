@@ -19,7 +19,8 @@
 //! so the leader's repetitions and confirmations are left out. Nodes are ranked by id.
 
 use super::checked::check;
-use nodewright::codec::{put_item, take_head};
+use nodewright::base::codec::{put_item, take_head};
+use nodewright::base::time::Time;
 use nodewright::component::{
     Adapter, AnyComponent, ComponentEffect, DiskDone, DiskOp, Effects, EndReason, ErasedInput, Lane, PeerChange,
     PeerRole, StartInfo, To, Token,
@@ -28,7 +29,6 @@ use nodewright::event::AnyEvent;
 use nodewright::id::{Incarnation, NodeId};
 use nodewright::protocol::election::{Config, Election, ElectionMode, Epoch, LeaderElected, Message, Mutant, Timer};
 use nodewright::protocol::failure_detector::Suspicion;
-use nodewright::time::Time;
 use stateright::{Model, Property};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -303,7 +303,7 @@ impl World {
             Act::Arrive(from, to, lane) => {
                 let head = self.queues.get_mut(&(from, to, lane)).and_then(VecDeque::pop_front).expect("on its way");
                 let mut block = Vec::new();
-                put_item(&mut block, |out| nodewright::codec::put_head(out, &head));
+                put_item(&mut block, |out| nodewright::base::codec::put_head(out, &head));
                 self.give(World::at(to), ErasedInput::Messages { from, block: block.into() }, scope, cut);
             }
             Act::Fire(at, timer) => {

@@ -27,10 +27,10 @@
 use super::checked::check;
 use super::is_full;
 use bytes::Bytes;
+use nodewright::base::time::Time;
 use nodewright::component::Lane;
 use nodewright::id::{Incarnation, Kind, NodeId};
 use nodewright::protocol::link::{Config, FrameHeader, FrameKind, FrameVerdict, Link, Mutant, SessionKind};
-use nodewright::time::Time;
 use stateright::{Model, Property};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -8,14 +8,14 @@
 use super::scope::Scope;
 use super::step::{Peer, Step};
 use bytes::Bytes;
-use nodewright::codec::{BatchBuilder, put_item, take_head};
+use nodewright::base::codec::{BatchBuilder, put_item, take_head};
+use nodewright::base::time::Time;
 use nodewright::component::{
     Adapter, AnyComponent, ComponentEffect, Effects, ErasedInput, Lane, NetComponent, StartInfo, Target, To,
 };
 use nodewright::event::AnyEvent;
 use nodewright::id::{Incarnation, Kind, MessageId, NodeId};
 use nodewright::protocol::delivery::{Broadcast, Config, Gap, Order};
-use nodewright::time::Time;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -463,7 +463,7 @@ fn what(message: &Bytes) -> String {
     let head = format!("{head:?}");
     let kind: String = head.chars().take_while(|c| c.is_ascii_alphanumeric()).collect();
     let item = message.slice(body..);
-    let text = nodewright::codec::Items::new(&item).next();
+    let text = nodewright::base::codec::Items::new(&item).next();
     let text = text.map(|(_, item)| String::from_utf8_lossy(item).into_owned());
     match text {
         Some(text) => format!("{kind}({text})"),

@@ -3,8 +3,8 @@
 use super::{DEADLINE, RingWorld};
 use nodewright::component::{DiskDone, DiskOp};
 use nodewright::overview::{Health, MayStop, Overview};
+use nodewright::protocol::overview::ReadOverview;
 use nodewright::ring::Ring;
-use nodewright::service::overview::ReadOverview;
 use nodewright::service::ring::member::ReadMemberStatus;
 use nodewright::sim::NodeIndex;
 use nodewright_lab::scenario::ring::damage::{EIO, STORE, stored_files};

@@ -2,9 +2,9 @@
 
 use super::{DEADLINE, NAMES, RingWorld, stack};
 use nodewright::component::NetComponent;
+use nodewright::protocol::overview::ReadOverview;
 use nodewright::protocol::replicated_log::TransferLeadership;
 use nodewright::ring::Ring;
-use nodewright::service::overview::ReadOverview;
 use nodewright::service::ring::member::{Config, RingMember};
 use nodewright::sim::{NodeIndex, World};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Access keys in the text protocol.
 
 use super::{DEADLINE, RingWorld};
-use nodewright::access_key::{AccessKey, Right};
+use nodewright::base::access_key::{AccessKey, Right};
 use nodewright::protocol::access_keys::KeyChange;
 use nodewright::ring::Ring;
 use nodewright::service::ring::member::Talk;

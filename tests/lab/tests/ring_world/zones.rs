@@ -5,8 +5,8 @@ use nodewright::Node;
 use nodewright::component::ComponentStack;
 use nodewright::id::NodeId;
 use nodewright::overview::{ClusterVerdict, Situation};
+use nodewright::protocol::overview::{ReadCopies, ReadOverview};
 use nodewright::ring::Ring;
-use nodewright::service::overview::{ReadCopies, ReadOverview};
 use nodewright::sim::{NodeIndex, World};
 
 const FILES: usize = 6;

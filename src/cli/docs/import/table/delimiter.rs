@@ -3,8 +3,8 @@
 use super::cell::is_value;
 use super::rows::Dialect;
 use super::sample::{first_rows, fit, is_prose};
+use crate::base::words::list;
 use crate::service::documents::query::ID;
-use crate::words::list;
 
 const DELIMITERS: [u8; 4] = *b"|,;\t";
 

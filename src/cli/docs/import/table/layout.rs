@@ -5,8 +5,8 @@ use super::options::Options;
 use super::rows::{Dialect, ENCODING_ADVICE, Rows};
 use super::sample::{Row, first_rows, fit, is_prose};
 use super::{delimiter, header};
+use crate::base::words::counted;
 use crate::cli::escape::from_spreadsheet;
-use crate::words::counted;
 use std::collections::BTreeSet;
 
 /// Where the parts of a table are.

@@ -28,10 +28,10 @@ pub(super) use options::TableArgs;
 pub(super) use sample::sample;
 
 use super::reader::NO_SUCH_POSITION;
+use crate::base::words::counted;
 use crate::cli::docs::format::Format;
 use crate::service::documents::query::{ID, Path};
 use crate::service::documents::{Document, ID_BYTES_MAX};
-use crate::words::counted;
 use cell::start;
 use column::{ColumnSurvey, ColumnType, GivenType};
 use numbers::MarkHints;
@@ -396,7 +396,7 @@ pub(in crate::cli::docs) fn read_plainly<R: Read>(
 /// Runs all steps on a table in memory. Returns the documents with their lines, and the report.
 #[cfg(any(test, feature = "lab"))]
 fn read_all(bytes: &[u8], options: Options) -> Result<(Vec<(u64, Document)>, String), String> {
-    let text = || crate::text::Decoder::new(bytes);
+    let text = || crate::base::text::Decoder::new(bytes);
     let layout = Layout::find(&sample(text()).map_err(|error| error.to_string())?, &options)?;
     let mut reader = TableReader::new(text(), Table::survey(text(), layout, options)?, 1);
     let documents = std::iter::from_fn(|| reader.next().transpose()).collect::<Result<_, _>>()?;
@@ -418,7 +418,8 @@ pub fn read_for_fuzzing(bytes: &[u8]) {
     if let Ok(text) = compact(bytes, usize::MAX) {
         assert_eq!(json::parse(bytes).ok().map(|value| value.to_string().into_bytes()), Some(text));
     }
-    let mut reader = DocumentReader::new(crate::text::Decoder::new(bytes), Position { line: 1, column: 1 }, true, None);
+    let mut reader =
+        DocumentReader::new(crate::base::text::Decoder::new(bytes), Position { line: 1, column: 1 }, true, None);
     while let Ok(Some(read)) = reader.next() {
         assert_eq!(read.document.value().to_string(), read.document.to_string(), "conversions keep the text compact");
     }

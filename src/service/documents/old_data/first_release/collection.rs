@@ -2,6 +2,7 @@
 
 use super::filter::{Filter, Range};
 use super::value::{Path, field_key, fields};
+use crate::base::shared_tree::SharedTree;
 use crate::service::documents::collection::{Collection, mix};
 use crate::service::documents::command::IndexSpec;
 use crate::service::documents::document::Document;
@@ -9,7 +10,6 @@ use crate::service::documents::error::StoreError;
 use crate::service::documents::index::{BuildProgress, Index, shown_values};
 use crate::service::documents::query::ID;
 use crate::service::documents::query_plan::id_key;
-use crate::shared_tree::SharedTree;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use super::entry::{Command, Done, Reply, Write, Written, current};
 use super::filter::Filter;
 use super::patch::Patch;
 use super::value::fields;
-use crate::lifetime::MARGIN;
+use crate::base::lifetime::MARGIN;
 use crate::protocol::replicated_log::{LogId, QueryOutcome, StateMachine};
 use crate::service::documents::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
 use crate::service::documents::collection::{Collection, mix};

@@ -1,6 +1,6 @@
 use super::super::manifest::tests::manifest;
 use super::*;
-use crate::id::{Incarnation, NodeId};
+use crate::base::id::{Incarnation, NodeId};
 use crate::service::ring::ids::PushId;
 use proptest::prelude::*;
 

@@ -1,7 +1,7 @@
 //! Members of etcd, and a client of their gRPC API. The JSON gateway would make etcd look slower than it is.
 
 use super::{Folder, Server, Store, StoreClient, addresses, connect, once_up};
-use nodewright::codec::{put_varint, take_varint};
+use nodewright::base::codec::{put_varint, take_varint};
 use std::io::{self, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;

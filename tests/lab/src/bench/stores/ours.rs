@@ -1,9 +1,9 @@
 //! Nodes of `nodewright docs serve`, and their HTTP client.
 
 use super::{Folder, PATIENCE, Server, Store, StoreClient, addresses, once_up};
-use nodewright::http::client::HttpClientRequest;
-use nodewright::http::{BearerToken, HttpClient};
-use nodewright::transport::keys::ClusterSecret;
+use nodewright::runtime::transport::keys::ClusterSecret;
+use nodewright::web::client::HttpClientRequest;
+use nodewright::web::{BearerToken, HttpClient};
 use serde_json::{Value, json};
 use std::io::{self, Error};
 use std::path::{Path, PathBuf};

@@ -1,13 +1,13 @@
 //! A client that watches `docs` through random nodes. Reconstructs the collection at each log index from the changes.
 
 use super::users::{ReadKind, StoreUsers, by_id};
+use nodewright::base::time::Time;
 use nodewright::protocol::replicated_log::Consistency;
 use nodewright::service::documents::{
     ChangeKind, Document, DocumentChange, DocumentChanges, Find, QueryAnswer, RunQuery, StoreQuery, WatchQuery,
 };
 use nodewright::sim::check::Violation;
 use nodewright::sim::{CallTicket, NodeIndex, World};
-use nodewright::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -8,6 +8,7 @@
 //! - *people*: documents that compete for the values of a unique field.
 
 use crate::scenario::stacks::millis;
+use nodewright::base::time::Time;
 use nodewright::error::Effect;
 use nodewright::protocol::replicated_log::Consistency;
 use nodewright::service::documents::query::{Filter, Patch, Projection, Sort};
@@ -16,7 +17,6 @@ use nodewright::service::documents::{
     StoreCommand, StoreError, StoreQuery, StoreReadResult, Write,
 };
 use nodewright::sim::{CallTicket, EventCounts, NodeIndex, World};
-use nodewright::time::Time;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

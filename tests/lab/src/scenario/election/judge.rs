@@ -42,7 +42,7 @@ fn lower_epochs_refused(world: &World) -> Result<(), Violation> {
     Ok(())
 }
 
-fn rises(epochs: Vec<(nodewright::time::Time, Incarnation, Epoch)>, does: &str) -> Result<(), Violation> {
+fn rises(epochs: Vec<(nodewright::base::time::Time, Incarnation, Epoch)>, does: &str) -> Result<(), Violation> {
     let mut last: Option<(Incarnation, Epoch)> = None;
     for (at, by, epoch) in epochs {
         if let Some((incarnation, before)) = last

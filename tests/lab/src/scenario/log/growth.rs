@@ -6,7 +6,7 @@
 use super::{CRASHING, LogRun, judge, stack, status};
 use crate::scenario::stacks::{NAMES, chosen, millis};
 use crate::scenario::{Goal, PlantedBug, Scenario, bugs_of};
-use nodewright::invariants;
+use nodewright::base::invariants;
 use nodewright::protocol::replicated_log::{Mutant, SnapshotInstalled};
 use nodewright::sim::{FaultClass, NodeIndex, RunResult, Setup, World};
 use std::ops::RangeInclusive;

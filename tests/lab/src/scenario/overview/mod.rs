@@ -14,7 +14,7 @@ use super::stego::clients::SimulatedClients;
 use super::{Goal, PlantedBug, Scenario, chaos};
 use cluster::{running, unreadable, writes_work};
 use nodewright::overview::{Health, MayStop, Overview, StopAdvice};
-use nodewright::service::overview::{Mutant, ReadOverview};
+use nodewright::protocol::overview::{Mutant, ReadOverview};
 use nodewright::sim::check::Violation;
 use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
 use std::ops::RangeInclusive;

@@ -12,7 +12,7 @@ use nodewright::machine::{Applied, StateMachine};
 use nodewright::map::Transaction;
 use nodewright::node::overview::sources;
 use nodewright::overview::{Health, MayStop, Overview};
-use nodewright::service::overview::{ClusterMonitor, Composition, Config, Mutant, ReadOverview};
+use nodewright::protocol::overview::{ClusterMonitor, Composition, Config, Mutant, ReadOverview};
 use nodewright::sim::check::Violation;
 use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
 use nodewright::{CallError, Node};

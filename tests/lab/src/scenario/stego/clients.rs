@@ -2,6 +2,7 @@
 
 use crate::scenario::stacks::{NAMES, millis};
 use bytes::Bytes;
+use nodewright::base::time::Time;
 use nodewright::service::stego::service::task_client::RetryIntervals;
 use nodewright::service::stego::service::{
     ClientAction, ClientEvent, OwnerKey, TaskClient, TaskId, TaskInput, TaskRejection, TaskReply, TaskRequest,
@@ -9,7 +10,6 @@ use nodewright::service::stego::service::{
 use nodewright::service::stego::{Cover, ExtractOptions, Format, Output, extract};
 use nodewright::sim::check::Violation;
 use nodewright::sim::{CallTicket, EventCounts, NodeIndex, World};
-use nodewright::time::Time;
 use std::time::Duration;
 
 /// How long a client waits for a server.

@@ -1,0 +1,286 @@
+//! The handle through which the runtime uses a node's links.
+
+use super::admission::{PeerRegistry, TOLD_MAX};
+use super::bound::{BoundLinks, hello};
+use super::config::{LinkStartError, PeerAddr};
+use super::last_addresses::LastAddresses;
+use super::member_addresses::{self, MemberAddresses};
+use super::peer::{PeerLink, lock};
+use super::peer_list::{PeerNames, Resolved};
+use super::secrets::Secrets;
+use super::state::{EndNotice, HandshakeCounts, TransportState};
+use super::thread_group::ThreadGroup;
+use super::writer::GOODBYE_TIME;
+use super::{LinkEvents, accept, dial};
+use crate::base::id::{Incarnation, Kind};
+use crate::base::time::Time;
+use crate::component::{ClusterClaim, EndReason, Lane, To};
+use bytes::Bytes;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, RwLock};
+use std::time::{Duration, Instant};
+
+/// Maximum time that `stop` waits for the link threads to end.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time between two readings of the secret's file.
+const SECRET_POLL: Duration = Duration::from_secs(1);
+
+/// Selects the connections to close.
+#[cfg(feature = "lab")]
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub enum Disconnect {
+    /// All connections.
+    All,
+    /// The connection to one incarnation.
+    Incarnation(Incarnation),
+}
+
+/// A node's links to its peers. Stopped when dropped.
+pub struct Links {
+    pub(super) shared: Arc<TransportState>,
+    local: SocketAddr,
+    stopped: AtomicBool,
+}
+
+impl std::fmt::Debug for Links {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Links({} at {})", self.shared.mine.incarnation, self.local)
+    }
+}
+
+/// Links that have no connection yet. Blocks can already be sent: they are queued for the configured peers.
+///
+/// The two steps exist because connections deliver messages at once, and components answer at once. So the
+/// node has to know its links before the first connection begins, or the first answers would be lost.
+pub struct Prepared {
+    links: Arc<Links>,
+    listener: TcpListener,
+    join: Vec<PeerAddr>,
+    joiner: bool,
+    doubtful: Vec<Resolved>,
+    ends: flume::Receiver<EndNotice>,
+}
+
+impl std::fmt::Debug for Prepared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Prepared({:?})", self.links)
+    }
+}
+
+impl Prepared {
+    /// The links, for sending.
+    pub fn links(&self) -> Arc<Links> {
+        self.links.clone()
+    }
+
+    /// Accepts and dials from now on.
+    ///
+    /// # Errors
+    /// A thread could not be started. The caller must then stop the links.
+    pub fn start(self) -> Result<(), LinkStartError> {
+        let Prepared { links, listener, join, joiner, doubtful, ends } = self;
+        let shared = &links.shared;
+        let thread_group = &shared.thread_group;
+        thread_group.spawn(shared, "nw-herald", move |shared| ends.iter().for_each(|tell| shared.tell(tell)))?;
+        for slot in 0..shared.voters.len() {
+            shared.voters[slot].claim_writer();
+            thread_group.spawn(shared, "nw-writer", move |shared| shared.voters[slot].write_loop())?;
+            thread_group.spawn(shared, "nw-dial", move |shared| dial::slot_loop(shared, slot))?;
+        }
+        for (name, addresses) in doubtful {
+            thread_group.spawn(shared, "nw-dial", move |shared| dial::recount_after_move(shared, &name, &addresses))?;
+        }
+        if shared.secrets.has_file() {
+            thread_group.spawn(shared, "nw-secret", follow_secrets)?;
+        }
+        if joiner {
+            join.into_iter().for_each(|seed_node| member_addresses::acquaint(shared, seed_node, None));
+        } else if !join.is_empty() {
+            thread_group.spawn(shared, "nw-join", move |shared| dial::seed_node_loop(shared, &join))?;
+        }
+        thread_group.spawn(shared, "nw-listen", move |shared| accept::accept_loop(shared, &listener))
+    }
+}
+
+/// Ends each session whose secret has left the secret's file. The link resumes with a valid secret.
+fn follow_secrets(shared: &Arc<TransportState>) {
+    while shared.thread_group.pause(SECRET_POLL) {
+        let valid = shared.secrets.read_again();
+        let peers = lock(&shared.registry).peers();
+        peers.iter().for_each(|peer| peer.keep_only(&valid));
+    }
+}
+
+impl Links {
+    /// Returns the address at which a node listens, if this node has met it.
+    #[cfg(feature = "replicated_log")]
+    pub fn address_of(&self, node: crate::base::id::NodeId) -> Option<SocketAddr> {
+        lock(&self.shared.registry).address_of(node)
+    }
+
+    /// Returns the address that a node had when this node last met it, also before a restart.
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn last_address(&self, node: crate::base::id::NodeId) -> Option<SocketAddr> {
+        self.address_of(node).or_else(|| Some(self.shared.last_addresses.sighting(node)?.address))
+    }
+
+    /// Returns the host name and port that a node advertises, if this node has ever met it.
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn advertised_name(&self, node: crate::base::id::NodeId) -> Option<String> {
+        let mine = &self.shared.mine;
+        let met = || self.shared.last_addresses.sighting(node).and_then(|it| Some((it.host?, it.address)));
+        let (host, address) = if node == mine.incarnation.node { mine.host.clone().zip(mine.listen) } else { met() }?;
+        Some(format!("{host}:{}", address.port()))
+    }
+
+    /// Creates links that report their events to `sink`. [`Prepared::start`] begins to accept and to dial.
+    ///
+    /// # Errors
+    /// The operating system gives no randomness.
+    pub fn prepare(bound: BoundLinks, sink: Arc<dyn LinkEvents>) -> Result<Prepared, LinkStartError> {
+        let BoundLinks { mut config, listener, local, voters, voter, names } = bound;
+        let PeerNames { are_distinct, listed_hosts, doubtful } = names;
+        if !voter {
+            config.peers.clear(); // An observer connects to a seed node only.
+        }
+        let (planted, log_members) = (config.planted(), if config.has_cluster { TOLD_MAX } else { 0 });
+        let mine = hello(&config, local, voters, listed_hosts)?;
+        let registry = PeerRegistry::new(&config, mine.clone(), config.clock);
+        let (end_notifier, ends) = flume::unbounded::<EndNotice>(); // one entry for each incarnation that ends
+        let shared = Arc::new(TransportState {
+            sink,
+            voters: registry.slots.iter().map(|slot| slot.peer.clone()).collect(),
+            registry: Mutex::new(registry),
+            incarnations: RwLock::default(),
+            mine,
+            secrets: Secrets::new(config.security, config.secret_file),
+            limits: config.limits,
+            planted,
+            dialects: config.dialects,
+            client_cipher: config.client_cipher,
+            counters: HandshakeCounts::default(),
+            handshakes: Arc::default(),
+            thread_group: ThreadGroup::default(),
+            end_notifier: Mutex::new(Some(end_notifier)),
+            superseded: AtomicBool::new(false),
+            member_addresses: MemberAddresses::new(config.members_file, config.max_peers.saturating_add(log_members)),
+            last_addresses: LastAddresses::open(config.last_addresses_in.as_deref()),
+            own_entries: config.own_entries,
+            are_names_distinct: are_distinct,
+        });
+        let links = Arc::new(Links { shared, local, stopped: AtomicBool::new(false) });
+        Ok(Prepared { links, listener, join: config.join, joiner: config.joiner, doubtful, ends })
+    }
+
+    /// Sets what the handshakes say about this node's cluster.
+    pub fn announce(&self, claim: ClusterClaim) {
+        lock(&self.shared.registry).announce(claim);
+    }
+
+    /// Records the cluster of a peer that has connected before its log was loaded.
+    pub(crate) fn note_claim(&self, peer: Incarnation, claim: &ClusterClaim) {
+        lock(&self.shared.registry).note_claim(peer, claim);
+    }
+
+    /// Returns the listen address.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.local
+    }
+
+    /// Queues a block of at most
+    /// [`BLOCK_BYTES_MAX`](crate::protocol::link::BLOCK_BYTES_MAX) bytes. Never
+    /// blocks. A block for an ended or unknown incarnation is dropped.
+    pub fn push(&self, to: To, lane: Lane, component: Kind, block: Bytes) {
+        match to {
+            To::All => {
+                for voter in &self.shared.voters {
+                    voter.push(None, lane, component, block.clone());
+                }
+            }
+            To::Incarnation(incarnation) => {
+                if let Some(peer) = self.shared.incarnation(incarnation) {
+                    peer.push(Some(incarnation), lane, component, block);
+                }
+            }
+        }
+    }
+
+    /// Excludes a peer's incarnation on this node: closes its connection and rejects it from now on. The sink
+    /// receives `Ended` with the reason `Excluded`. Returns immediately, and may be called from within the sink.
+    pub fn exclude(&self, incarnation: Incarnation) {
+        self.shared.exclude(incarnation, EndReason::Excluded);
+    }
+
+    /// Returns when a new block was last received from `incarnation`. Acknowledgements and duplicates are ignored.
+    pub fn last_heard(&self, incarnation: Incarnation) -> Option<Time> {
+        self.shared.incarnation(incarnation).and_then(|peer| peer.last_heard())
+    }
+
+    /// Returns whether `incarnation` announced the component; `None` if the incarnation is unknown.
+    pub fn provides(&self, incarnation: Incarnation, component: Kind) -> Option<bool> {
+        let who = self.shared.incarnation(incarnation)?.who()?;
+        Some(who.provides.iter().any(|(kind, _)| *kind == component))
+    }
+
+    /// Closes connections and returns their number. The links reconnect automatically.
+    #[cfg(feature = "lab")]
+    pub fn disconnect(&self, which: Disconnect) -> usize {
+        let cut: &[Arc<PeerLink>] = &match which {
+            Disconnect::All => self.all(),
+            Disconnect::Incarnation(incarnation) => self.shared.incarnation(incarnation).into_iter().collect(),
+        };
+        cut.iter().filter(|peer| peer.cut()).count()
+    }
+
+    /// Stops gracefully: waits briefly for the peers to acknowledge queued data, announces the end of this
+    /// incarnation, waits briefly until they have read that, then stops.
+    pub fn leave(&self) {
+        let deadline = Instant::now() + self.shared.limits.leave_within;
+        lock(&self.shared.registry).stopping = true;
+        self.shared.handshakes.wait_for_all(deadline);
+        let told = Vec::from_iter(self.all().into_iter().filter(|peer| peer.leave(deadline)));
+        // A closed socket answers the peer's next write with a reset, which discards a `Leave` frame that is still unread.
+        let deadline = deadline.max(Instant::now() + GOODBYE_TIME);
+        told.iter().for_each(|peer| peer.wait_closed(deadline));
+        self.stop();
+    }
+
+    /// Stops immediately, like a crash: the peers keep waiting for this incarnation. The sink receives no events
+    /// after this call returns, except if the call was made from within the sink.
+    pub fn stop(&self) {
+        if self.stopped.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        lock(&self.shared.registry).stopping = true;
+        self.shared.thread_group.stop();
+        lock(&self.shared.end_notifier).take();
+        for peer in self.all() {
+            peer.stop();
+        }
+        // wakes the accepting thread
+        let _ = TcpStream::connect_timeout(&reachable(self.local), Duration::from_secs(1));
+        let left = self.shared.thread_group.ended(STOP_TIMEOUT);
+        if left > 0 {
+            log::warn!(target: "nodewright::link", "{left} link threads still wait for the system");
+        }
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<PeerLink>> {
+        lock(&self.shared.registry).peers()
+    }
+}
+
+impl Drop for Links {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// An address at which a listening socket can be reached from here.
+fn reachable(mut local: SocketAddr) -> SocketAddr {
+    if local.ip().is_unspecified() {
+        local.set_ip(if local.is_ipv4() { [127, 0, 0, 1].into() } else { std::net::Ipv6Addr::LOCALHOST.into() });
+    }
+    local
+}

@@ -1,0 +1,599 @@
+//! An HTTP client for a cluster. Sends each request to one node, and retries on the next node when that is safe.
+//!
+//! ```no_run
+//! use nodewright::documents::HttpClient;
+//! use serde_json::json;
+//!
+//! # fn main() -> Result<(), nodewright::documents::Problem> {
+//! let mut client = HttpClient::new(["127.0.0.1:8080", "127.0.0.1:8081"]);
+//! client.create_collection("people")?;
+//! let ada = client.insert("people", &json!({"name": "Ada", "born": 1815}))?;
+//! println!("{:?} is synced on {} nodes, at index {}", ada.value.id, ada.synced, ada.index);
+//! let page = client.find("people", &json!({"filter": {"born": {"$lt": 1900}}}))?;
+//! println!("{}", page["documents"]);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! **Guarantee.** Each write has its own idempotency key, so it takes effect at most once, even with retries on other
+//! nodes. The client retries until the timeout. The error then says whether the outcome is *not done* or *unknown*.
+//! For an unknown outcome, the error includes the key.
+//!
+//! **Order.** A client is one *session*: it numbers its keys, and the log refuses a number below the last one that it has
+//! applied. So a write with an unknown outcome takes effect before the client's next successful write, or never.
+//!
+//! Only a node's receipt makes a write a success. The answer of any other server is an error with the code `foreign`.
+//! The client follows no redirect.
+
+mod connection;
+mod dialler;
+mod events;
+mod flow;
+mod key_life;
+mod proof;
+mod typed;
+
+pub use events::{ServerEvent, ServerEvents};
+pub use typed::RemoteDocument;
+
+use super::problem::Problem;
+use super::{IDEMPOTENCY_KEY, RECEIPT, body};
+use crate::base::error::Effect;
+use crate::base::time::CENTURY;
+use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
+use crate::service::documents::json;
+use crate::web::server::auth::BearerToken;
+use crate::web::server::limits::BODY_BYTES_MAX;
+use crate::web::tls::{Endpoint, HandshakeError, TrustedRoots};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use bytes::Bytes;
+use connection::{Choice, ConnectionError, HttpConnection, Patience};
+use dialler::Dialler;
+use key_life::KeyLife;
+use proof::Proof;
+use serde_json::Value;
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::time::{Duration, Instant};
+
+/// Default timeout of a call, including retries.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// A node answers at its deadline; the client waits a little longer.
+const GRACE: Duration = Duration::from_secs(3);
+/// The longest wait for a sign of life, if another node could answer.
+const SIGN_OF_LIFE_MAX: Duration = Duration::from_secs(3);
+/// Pause after each round of attempts on all nodes.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The code of a problem that only a change of certificates or addresses solves.
+const TLS: &str = "tls";
+
+/// A blocking client that makes one call at a time. Create one client per thread.
+pub struct HttpClient {
+    addresses: Vec<String>,
+    /// The address in use, or to be tried next.
+    at: usize,
+    token: Option<BearerToken>,
+    roots: Option<TrustedRoots>,
+    timeout: Duration,
+    /// With `true`, an earlier call may have sent this key.
+    key: Option<(IdempotencyKey, bool)>,
+    numbered: NumberedKeys,
+    /// Whether a problem names a key that the client has chosen itself.
+    names_own_keys: bool,
+    runtime: tokio::runtime::Runtime,
+    connection: Option<HttpConnection>,
+    dialler: Dialler,
+}
+
+/// A request to a route.
+#[derive(Clone, Debug)]
+pub struct HttpClientRequest {
+    method: &'static str,
+    path: String,
+    query: String,
+    body: Bytes,
+    /// Whether the request is safe to retry without an idempotency key.
+    reads: bool,
+    headers: Vec<(&'static str, String)>,
+}
+
+impl HttpClientRequest {
+    /// A request without a body. Parts of the path are encoded by [`segment`].
+    pub fn new(method: &'static str, path: impl Into<String>) -> Self {
+        let (path, reads) = (path.into(), method == "GET");
+        HttpClientRequest { method, path, query: String::new(), body: Bytes::new(), reads, headers: Vec::new() }
+    }
+
+    /// Sets a JSON body.
+    #[must_use]
+    pub fn json(self, body: &Value) -> Self {
+        HttpClientRequest { body: body.to_string().into(), ..self }
+    }
+
+    /// Sets a body that is already serialized as JSON.
+    #[must_use]
+    pub fn body(self, body: impl Into<Bytes>) -> Self {
+        HttpClientRequest { body: body.into(), ..self }
+    }
+
+    /// Marks the request as a read, regardless of its method. Reads are retried without an idempotency key.
+    #[must_use]
+    pub fn idempotent(self) -> Self {
+        HttpClientRequest { reads: true, ..self }
+    }
+
+    /// Adds the query parameter `name=value`.
+    #[must_use]
+    pub fn query(mut self, name: &str, value: &str) -> Self {
+        self.query += if self.query.is_empty() { "?" } else { "&" };
+        self.query += &format!("{name}={}", segment(value));
+        self
+    }
+
+    /// Adds a header.
+    #[must_use]
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.headers.push((name, value.into()));
+        self
+    }
+}
+
+/// Percent-encodes `text` as a path segment. Only ASCII letters, digits and `-_.~` stay unchanged.
+pub fn segment(text: &str) -> String {
+    crate::base::words::percent_encoded(text)
+}
+
+/// A successful response.
+#[derive(Clone, Debug)]
+pub struct HttpResponse {
+    /// Its status.
+    pub status: u16,
+    /// Its headers.
+    pub headers: HeaderMap,
+    /// Its body.
+    pub body: Bytes,
+}
+
+impl HttpResponse {
+    /// The body as JSON.
+    ///
+    /// # Errors
+    /// The body is not valid JSON, so the server is probably another program.
+    pub fn value(&self) -> Result<Value, Problem> {
+        json::parse(&self.body).map_err(|error| foreign(&error.to_string()))
+    }
+
+    /// Like [`HttpResponse::value`], but each `document` in the member `list` stays JSON text, in a string. Parsing a large
+    /// document would take many times its size.
+    #[cfg(feature = "cli")]
+    pub(crate) fn page(&self, list: &str) -> Result<Value, Problem> {
+        Ok(crate::service::documents::compact::outline(&self.compact()?, &["document"], list))
+    }
+
+    /// Returns the body as checked, compact text.
+    #[cfg(feature = "cli")]
+    pub(crate) fn compact(&self) -> Result<Vec<u8>, Problem> {
+        let text = crate::service::documents::compact::compact(&self.body, usize::MAX);
+        text.map_err(|fault| foreign(&fault.to_string()))
+    }
+
+    /// Returns the receipt header of a write.
+    pub fn receipt(&self) -> Option<&str> {
+        self.headers.get(RECEIPT)?.to_str().ok()
+    }
+}
+
+/// The result of one attempt on one node.
+enum HttpAttempt {
+    Answered(HttpResponse),
+    Refused(Problem),
+    /// Nothing was done; another node may do it.
+    Elsewhere(Problem),
+    /// The request may have taken effect.
+    Unknown(Problem),
+    /// Another program has answered, and would give that answer again.
+    Foreign(Problem),
+}
+
+impl HttpClient {
+    /// Creates a client for the nodes with these HTTP addresses. Connects on the first call.
+    ///
+    /// An address is `host:port`, `http://host:port` or `https://host:port`. With `https://`, the client trusts the
+    /// system's certificate authorities, or those of [`HttpClient::trust`]. If no node has an acceptable certificate,
+    /// a call fails at once as *not done*, with the code `tls` and the cause.
+    ///
+    /// # Panics
+    /// If the process has no file descriptors left for a tokio runtime.
+    pub fn new<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Self {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
+        HttpClient {
+            addresses: addresses.into_iter().map(Into::into).collect(),
+            at: 0,
+            token: None,
+            roots: None,
+            timeout: TIMEOUT,
+            key: None,
+            numbered: NumberedKeys::new(new_key() as u64),
+            names_own_keys: true,
+            runtime: runtime.expect("a process has a few descriptors left"),
+            connection: None,
+            dialler: Dialler::default(),
+        }
+    }
+
+    /// Sets the bearer token that the nodes require.
+    #[must_use]
+    pub fn token(mut self, token: BearerToken) -> Self {
+        self.token = Some(token);
+        self
+    }
+
+    /// Trusts only these certificate authorities. Addresses without a scheme then use TLS, too.
+    ///
+    /// ```no_run
+    /// use nodewright::documents::{HttpClient, TrustedRoots};
+    ///
+    /// let client = HttpClient::new(["https://alpha.example:8080"]).trust(TrustedRoots::load("ca.crt")?);
+    /// # Ok::<(), nodewright::documents::TlsError>(())
+    /// ```
+    #[must_use]
+    pub fn trust(mut self, roots: TrustedRoots) -> Self {
+        self.roots = Some(roots);
+        // An open connection was not checked against these authorities.
+        self.connection = None;
+        self
+    }
+
+    /// Sets the timeout of each call, including retries. Default: 10 s. Each whole MiB of a body adds one second,
+    /// and a transfer goes on while at least 8 KiB a second flow. If there is another node, a frozen or cut-off one is
+    /// left after about 4 s. A write is sent only in the first 5 minutes, so that it does not outlast its
+    /// idempotency key.
+    #[must_use]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout.min(CENTURY);
+        self
+    }
+
+    /// Sets the idempotency key of the next call. Use this to retry a write whose outcome is unknown. If the client has chosen
+    /// that key, retry before the next other write, which replaces the outcome. A key of your own is outside the client's order.
+    pub fn idempotency_key(&mut self, key: IdempotencyKey) {
+        self.key = Some((key, true));
+    }
+
+    /// Like [`HttpClient::idempotency_key`], for a key that nobody has sent yet.
+    #[cfg(feature = "cli")]
+    pub(crate) fn unused_key(&mut self, key: IdempotencyKey) {
+        self.key = Some((key, false));
+    }
+
+    /// Makes problems name only the keys that the caller has set. A command's user would pass any other key to `--key`,
+    /// where it replaces the key of a write that may be done.
+    #[cfg(feature = "cli")]
+    #[must_use]
+    pub(crate) fn hiding_own_keys(self) -> Self {
+        HttpClient { names_own_keys: false, ..self }
+    }
+
+    /// The address in use, or to be tried next.
+    pub fn address(&self) -> &str {
+        self.addresses.get(self.at).map_or("", String::as_str)
+    }
+
+    fn endpoint(&self) -> Endpoint {
+        Endpoint::new(self.address(), self.roots.as_ref())
+    }
+
+    /// Sends a request and blocks until the response arrives. Retries until the timeout when that is safe.
+    ///
+    /// # Errors
+    /// [`Problem::state`] says whether the request took effect.
+    pub fn call(&mut self, request: HttpClientRequest) -> Result<HttpResponse, Problem> {
+        if request.reads {
+            return self.call_with_key(&request, 0, KeyLife::new(false));
+        }
+        let names_key: bool = self.names_own_keys || self.key.is_some();
+        let (key, may_be_used) =
+            self.key.take().unwrap_or_else(|| (self.numbered.next_key().unwrap_or_else(new_key), false));
+        let outcome = self.call_with_key(&request, key, KeyLife::new(may_be_used));
+        outcome.map_err(|problem| match problem.state {
+            Effect::Unknown if !names_key => Problem { hint: String::new(), ..problem },
+            _ => problem,
+        })
+    }
+
+    fn call_with_key(
+        &mut self,
+        request: &HttpClientRequest,
+        key: IdempotencyKey,
+        mut life: KeyLife,
+    ) -> Result<HttpResponse, Problem> {
+        // The server would close the connection during the upload, and the outcome would seem unknown.
+        if request.body.len() > BODY_BYTES_MAX {
+            return Err(body::too_long(BODY_BYTES_MAX));
+        }
+        let until = Instant::now() + self.timeout + connection::extra_time(request.body.len());
+        let (mut tried, mut unknown): (usize, Option<Problem>) = (0, None);
+        // Attempts in a row that failed at TLS or at another program. One bad address must not stop the client.
+        let mut hopeless: usize = 0;
+        loop {
+            life.begin_attempt();
+            let sendable = || if request.reads { Duration::MAX } else { life.left() };
+            let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+            // After one round, all nodes may only be slow.
+            let may_leave = tried < self.round().max(2);
+            let attempt = self.attempt(request, key, left, may_leave, sendable);
+            let is_foreign = matches!(attempt, HttpAttempt::Foreign(_));
+            let problem = match attempt {
+                HttpAttempt::Answered(reply) => return Ok(reply),
+                HttpAttempt::Refused(problem) => {
+                    return Err(match unknown {
+                        Some(unknown) if !request.reads && !self.settles_all_attempts(&problem, key, until) => {
+                            let message = format!("{}; a retry was refused: {}", unknown.message, problem.message);
+                            with_key(Problem { message, ..unknown }, key)
+                        }
+                        _ => problem,
+                    });
+                }
+                HttpAttempt::Elsewhere(problem) => problem,
+                HttpAttempt::Foreign(problem) if problem.state == Effect::NotDone => problem,
+                HttpAttempt::Unknown(problem) | HttpAttempt::Foreign(problem) => unknown.insert(problem).clone(),
+            };
+            self.leave_node();
+            tried += 1;
+            hopeless = if is_foreign || problem.code == TLS { hopeless + 1 } else { 0 };
+            if unknown.is_some() {
+                life.mark_used();
+            }
+            let over = Instant::now() + PAUSE >= until || !request.reads && life.is_over();
+            if over || hopeless >= self.round() {
+                return Err(match unknown {
+                    Some(unknown) if !request.reads => with_key(unknown, key),
+                    _ => problem,
+                });
+            }
+            if tried.is_multiple_of(self.addresses.len()) {
+                std::thread::sleep(PAUSE); // all nodes were tried: wait for an election or a restart
+            }
+        }
+    }
+
+    /// Returns the number of attempts that reach each node.
+    pub(crate) fn round(&self) -> usize {
+        self.dialler.round(self.addresses.len())
+    }
+
+    pub(crate) fn leave_node(&mut self) {
+        self.connection = None;
+        self.dialler.leave();
+        self.at = (self.at + 1) % self.addresses.len().max(1);
+    }
+
+    /// Returns whether `refusal` also holds for the earlier attempts with `key`. Only the log knows these attempts, so a
+    /// refusal before the log, such as a wrong token, proves nothing.
+    fn settles_all_attempts(&mut self, refusal: &Problem, key: IdempotencyKey, until: Instant) -> bool {
+        // These refusals come after the log, but differ from the outcome that the log stores for the key.
+        if refusal.state == Effect::Done
+            || ["key_reused", "duplicates", "index_refused"].contains(&refusal.code.as_str())
+        {
+            return true;
+        }
+        let request = HttpClientRequest::new("GET", format!("/v1/outcome/{key:032x}"));
+        let left = until.saturating_duration_since(Instant::now()).max(PAUSE);
+        match self.attempt(&request, key, left, false, || Duration::MAX) {
+            HttpAttempt::Answered(reply) => reply.value().is_ok_and(|outcome| outcome["state"] == "not_done"),
+            _ => false,
+        }
+    }
+
+    /// With `may_leave`, a node that is frozen or cut off gets only a share of the time. `sendable` returns
+    /// for how much longer the request may reach the log.
+    fn attempt(
+        &mut self,
+        request: &HttpClientRequest,
+        key: IdempotencyKey,
+        left: Duration,
+        may_leave: bool,
+        sendable: impl Fn() -> Duration,
+    ) -> HttpAttempt {
+        if self.addresses.is_empty() {
+            return HttpAttempt::Refused(nobody("no address is known", "name one"));
+        }
+        let endpoint = self.endpoint();
+        let mut headers = HeaderMap::new();
+        let mut put = |name: header::HeaderName, value: &str| {
+            if let Ok(value) = HeaderValue::from_str(value) {
+                headers.insert(name, value);
+            }
+        };
+        put(header::HOST, endpoint.address());
+        put(header::CONTENT_TYPE, "application/json");
+        if let Some(token) = &self.token {
+            put(header::AUTHORIZATION, &format!("Bearer {}", token.as_str()));
+        }
+        if !request.reads {
+            put(header::HeaderName::from_static(IDEMPOTENCY_KEY), &format!("{key:032x}"));
+        }
+        for (name, value) in &request.headers {
+            // Without its header, a conditional write would become an unconditional one.
+            if HeaderValue::from_str(value).is_err() {
+                let why = format!("the header {name} has a control character (nothing was sent)");
+                return HttpAttempt::Refused(Problem::new(StatusCode::BAD_REQUEST, "bad_header", why, "remove it"));
+            }
+            put(header::HeaderName::from_static(name), value);
+        }
+        let (kept, began) = (self.connection.take(), Instant::now());
+        let asked = self.runtime.block_on(async {
+            let kept = match kept {
+                Some(connection) if connection.is_open().await => Some(connection),
+                _ => None,
+            };
+            let mut connection = match kept {
+                Some(connection) => connection,
+                None => HttpConnection::open(&mut self.dialler, &endpoint, left).await?,
+            };
+            // The process may have been paused for any time.
+            if sendable().is_zero() {
+                return Err(ConnectionError::NotSent("the 5 minutes for a write are over".into()));
+            }
+            let left = left.saturating_sub(began.elapsed());
+            let separator = if request.query.is_empty() { '?' } else { '&' };
+            let within = left.min(sendable()).min(Duration::from_secs(290)).as_millis().max(1);
+            let target = format!("{}{}{separator}within={within}ms", request.path, request.query);
+            let choice = Choice {
+                sign_of_life: sign_of_life(left),
+                addresses: &self.addresses,
+                roots: self.roots.as_ref(),
+                token: self.token.as_ref(),
+            };
+            let has_choice = may_leave && self.dialler.round(self.addresses.len()) > 1;
+            let patience = Patience { silence: left + GRACE, choice: has_choice.then_some(choice) };
+            let reply = connection.ask(request.method, &target, headers, request.body.clone(), patience).await?;
+            Ok((connection, reply))
+        });
+        match asked {
+            Ok((connection, reply)) => {
+                self.connection = Some(connection);
+                judged(request, reply, &endpoint)
+            }
+            Err(ConnectionError::NotSent(why)) => HttpAttempt::Elsewhere(nobody(
+                &format!("{endpoint} cannot be reached: {why}"),
+                "is a node running there?",
+            )),
+            Err(ConnectionError::Tls(error)) => HttpAttempt::Elsewhere(no_handshake(&endpoint, error)),
+            Err(ConnectionError::Sent(why)) => HttpAttempt::Unknown(Problem {
+                state: Effect::Unknown,
+                ..nobody(&format!("{endpoint} did not answer: {why}"), "")
+            }),
+        }
+    }
+}
+
+/// Returns the share of the time `left` in which a node must show that it runs.
+fn sign_of_life(left: Duration) -> Duration {
+    (left / 3).clamp(Duration::from_millis(500), SIGN_OF_LIFE_MAX)
+}
+
+fn judged(request: &HttpClientRequest, reply: HttpResponse, endpoint: &Endpoint) -> HttpAttempt {
+    let proof = Proof::of(request.method, &request.path);
+    let is_answer = match reply.status {
+        200..300 => proof.is_in(&reply.headers, &reply.body),
+        304 => proof != Proof::Receipt && request.headers.iter().any(|(name, _)| *name == "if-none-match"),
+        // A page answers a form or a login in this way.
+        303 => proof == Proof::Nothing,
+        _ => false,
+    };
+    if is_answer {
+        return HttpAttempt::Answered(reply);
+    }
+    let problem = match serde_json::from_slice::<Problem>(&reply.body) {
+        Ok(problem) if reply.status >= 400 => Problem { status: reply.status, ..problem },
+        _ => return of_another_server(request, &reply, endpoint),
+    };
+    match (problem.state, problem.code.as_str()) {
+        (_, super::problem::SUPERSEDED) => HttpAttempt::Refused(problem),
+        (Effect::Unknown, _) => HttpAttempt::Unknown(problem),
+        (Effect::NotDone, "unavailable" | "connections" | "watches" | "rate" | "busy" | TLS) => {
+            HttpAttempt::Elsewhere(problem)
+        }
+        _ => HttpAttempt::Refused(problem),
+    }
+}
+
+/// Judges a response that no node has written. A proxy may have passed the request on: after a node's crash, its error
+/// page can have any status, such as 404 if that page is missing.
+fn of_another_server(request: &HttpClientRequest, reply: &HttpResponse, endpoint: &Endpoint) -> HttpAttempt {
+    let status = reply.status;
+    let location = reply.headers.get(header::LOCATION).and_then(|location| location.to_str().ok());
+    let (what, hint) = match (status, location) {
+        (300..400, Some(to)) => {
+            (format!("and redirects to {to:.300}"), "if the store is there, use that scheme and host")
+        }
+        (413, _) => (
+            format!("for a body of {} bytes", request.body.len()),
+            "raise the proxy's limit, such as client_max_body_size in nginx, or send smaller batches",
+        ),
+        (200..300, _) if !request.reads => ("without a node's receipt".into(), "is that a node's address?"),
+        _ => ("but not as a node does".into(), "is that a node's address?"),
+    };
+    let message = format!("unexpected response: {endpoint} answers with status {status} {what}");
+    let problem = Problem::new(StatusCode::BAD_GATEWAY, "foreign", message, hint);
+    match status {
+        429 => HttpAttempt::Elsewhere(Problem { code: "rate".into(), status, ..problem }),
+        // A proxy has given up, perhaps while a node was working.
+        408 | 499.. => HttpAttempt::Unknown(Problem { state: Effect::Unknown, ..problem }),
+        // A request that is too large is not passed on.
+        413 | 414 | 431 => HttpAttempt::Foreign(problem),
+        _ if request.reads => HttpAttempt::Foreign(problem),
+        _ => HttpAttempt::Foreign(Problem { state: Effect::Unknown, ..problem }),
+    }
+}
+
+fn with_key(unknown: Problem, key: IdempotencyKey) -> Problem {
+    Problem { hint: format!("ask again with the idempotency key {key:032x}, or for its outcome"), ..unknown }
+}
+
+fn nobody(message: &str, hint: &str) -> Problem {
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unreachable", message, hint)
+}
+
+fn no_handshake(endpoint: &Endpoint, error: HandshakeError) -> Problem {
+    match error {
+        HandshakeError::Refused { cause, remedy } => {
+            Problem::new(StatusCode::BAD_GATEWAY, TLS, format!("{endpoint}: {cause}"), remedy)
+        }
+        broken => nobody(&format!("{endpoint} cannot be reached: {broken}"), "is a node with TLS running there?"),
+    }
+}
+
+fn foreign(why: &str) -> Problem {
+    let message = format!("unexpected response: {why}");
+    Problem {
+        state: Effect::Unknown,
+        ..Problem::new(StatusCode::BAD_GATEWAY, "foreign", message, "is that a node's address?")
+    }
+}
+
+/// A random key. The standard library's hashers are keyed by the system's randomness.
+pub fn new_key() -> IdempotencyKey {
+    let half = || u128::from(RandomState::new().build_hasher().finish());
+    half() << 64 | half()
+}
+
+impl std::fmt::Debug for HttpClient {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Client({})", self.addresses.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_is_not_sent_when_its_key_may_have_expired() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = HttpClient::new([server.local_addr().unwrap().to_string()]);
+        let attempt =
+            client.attempt(&HttpClientRequest::new("PUT", "/v1/collections/a"), 7, TIMEOUT, false, || Duration::ZERO);
+        assert!(matches!(attempt, HttpAttempt::Elsewhere(_)));
+    }
+
+    #[test]
+    fn a_request_is_not_sent_without_one_of_its_headers() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = HttpClient::new([server.local_addr().unwrap().to_string()]);
+        let mut request = HttpClientRequest::new("DELETE", "/v1/collections/a");
+        request.headers.push(("if-match", "7\n".into()));
+        let attempt = client.attempt(&request, 7, TIMEOUT, false, || TIMEOUT);
+        assert!(matches!(attempt, HttpAttempt::Refused(problem) if problem.code == "bad_header"));
+    }
+
+    #[test]
+    fn a_read_leaves_the_idempotency_key_for_the_next_write() {
+        let mut client = HttpClient::new(Vec::<String>::new());
+        client.idempotency_key(7);
+        assert!(client.call(HttpClientRequest::new("GET", "/v1/status")).is_err());
+        assert_eq!(client.key, Some((7, true)));
+        assert!(client.call(HttpClientRequest::new("PUT", "/v1/collections/a")).is_err());
+        assert_eq!(client.key, None);
+    }
+}

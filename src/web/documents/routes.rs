@@ -1,0 +1,245 @@
+//! One table of routes: requests are looked up in it, and the description is made from it.
+
+use super::problem::Problem;
+use super::request::{HttpRequest, PathParams};
+use super::rights::{Caller, Rule};
+use super::state::AppState;
+use super::{batch, body, cluster, collections, patterns, queries, single, watch, worker};
+use crate::base::access_key::Right;
+use crate::service::documents::DocumentError;
+use crate::service::documents::query::may_have_patterns;
+use crate::web::server::listener::Client;
+use crate::web::server::meaning;
+use crate::web::server::turns::Owner;
+use axum::extract::{Query, Request};
+use axum::response::Response;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Stands for the schema of a request without a body, and of an answer that is a stream.
+pub(super) const NOTHING: &str = "None";
+
+/// The future that a route handler returns.
+pub(super) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
+type RouteHandler = fn(Arc<AppState>, HttpRequest) -> ResponseFuture;
+
+/// A route.
+pub(super) struct HttpRoute {
+    /// In lower case.
+    pub(super) method: &'static str,
+    pub(super) path: &'static str,
+    /// Unique name of the operation, used by generated clients.
+    pub(super) name: &'static str,
+    pub(super) summary: &'static str,
+    /// Parameters of the query, besides those of its kind.
+    pub(super) query: &'static [&'static str],
+    /// Whether it writes (and takes an idempotency key), reads (and takes a level),
+    /// or neither.
+    pub(super) kind: RouteKind,
+    /// What an access key needs.
+    pub(super) rule: Rule,
+    /// The schema of the request's body in `schemas.json`, or [`NOTHING`].
+    pub(super) takes: &'static str,
+    /// An example of the request's body, as JSON.
+    pub(super) body: &'static str,
+    /// The schema of the answer, or [`NOTHING`].
+    pub(super) gives: &'static str,
+    /// The HTTP status on success.
+    pub(super) status: u16,
+    does: RouteHandler,
+}
+
+impl HttpRoute {
+    /// Whether the route changes the store or its group.
+    pub(super) fn changes(&self) -> bool {
+        self.kind == RouteKind::Writes || self.method == "delete"
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RouteKind {
+    Writes,
+    Reads,
+    Other,
+}
+
+/// The query parameters that all routes of a kind accept.
+impl RouteKind {
+    pub(super) fn query(self) -> &'static [&'static str] {
+        match self {
+            RouteKind::Writes => &["within"],
+            RouteKind::Reads => &["within", "level"],
+            RouteKind::Other => &["within"],
+        }
+    }
+}
+
+macro_rules! routes {
+    ($($method:ident $path:literal $name:ident $kind:ident $place:ident($right:ident) $status:literal $query:expr, $summary:literal,
+       $takes:ident $($body:literal)? => $gives:ident, $does:path;)*) => {
+        &[$(HttpRoute {
+            method: stringify!($method),
+            path: $path,
+            name: stringify!($name),
+            summary: $summary,
+            query: $query,
+            kind: RouteKind::$kind,
+            rule: Rule::$place(Right::$right),
+            takes: stringify!($takes),
+            body: concat!($($body)?),
+            gives: stringify!($gives),
+            status: $status,
+            does: |front, asked| Box::pin($does(front, asked)),
+        }),*]
+    };
+}
+
+/// All routes of the API.
+pub(super) const ROUTES: &[HttpRoute] = routes! {
+    get "/v1/openapi.json" openapi Other Somewhere(Monitor) 200 &[], "This description", None => Description, cluster::describe;
+    get "/v1/status" status Other All(Monitor) 200 &[], "This node and its view of the group", None => Status, cluster::status;
+    get "/v1/members" members Other All(Monitor) 200 &[], "The nodes of the group", None => Members, cluster::members;
+    delete "/v1/members/{node}" remove_member Other All(Operate) 200 &[], "Removes a node from the group", None => Removed, cluster::remove;
+    get "/v1/outcome/{key}" outcome Other All(Read) 200 &[], "The outcome of the write with this idempotency key", None => Outcome, cluster::outcome;
+    get "/v1/collections" list_collections Reads All(Read) 200 &[], "All collections, with counts and indexes", None => Collections, collections::list;
+    put "/v1/collections/{collection}" create_collection Writes Path(Write) 200 &[], "Creates a collection; succeeds if it exists with the same options",
+        CollectionOptions r#"{"expire_after_ms":60000}"# => Changed, collections::create;
+    get "/v1/collections/{collection}" read_collection Reads Path(Read) 200 &[], "A collection, with counts and indexes", None => Collection, collections::show;
+    delete "/v1/collections/{collection}" drop_collection Writes Path(Write) 200 &[], "Drops a collection and its documents", None => Changed, collections::remove;
+    get "/v1/collections/{collection}/indexes" list_indexes Reads Path(Read) 200 &[], "The indexes of a collection", None => Indexes, collections::indexes;
+    put "/v1/collections/{collection}/indexes/{index}" create_index Writes Path(Write) 200 &[], "Creates an index; it is built while writes continue",
+        IndexOptions r#"{"fields":["city","age"],"unique":false,"sparse":false}"# => Changed, collections::create_index;
+    delete "/v1/collections/{collection}/indexes/{index}" drop_index Writes Path(Write) 200 &[], "Drops an index", None => Changed, collections::drop_index;
+    post "/v1/collections/{collection}/documents" add_documents Writes Path(Write) 201 &[], "Adds a document, or all of a list in one step; a missing '_id' is generated",
+        NewDocuments r#"{"name":"Ada","age":36}"# => Added, single::add;
+    get "/v1/collections/{collection}/documents/{id}" get_document Reads Path(Read) 200 &["projection"], "A document", None => Read, single::get;
+    put "/v1/collections/{collection}/documents/{id}" put_document Writes Path(Write) 200 &["revision", "replace"],
+        "Replaces a document, or adds it; only replaces with 'replace' or a revision",
+        Document r#"{"name":"Ada","age":37}"# => WriteResult, single::put;
+    patch "/v1/collections/{collection}/documents/{id}" patch_document Writes Path(Write) 200 &["revision", "upsert"],
+        "Changes a document by operators or a merge patch",
+        Patch r#"{"$inc":{"age":1}}"# => WriteResult, single::patch;
+    delete "/v1/collections/{collection}/documents/{id}" delete_document Writes Path(Write) 200 &["revision"], "Deletes a document", None => WriteResult, single::delete;
+    post "/v1/collections/{collection}/find" find Reads Path(Read) 200 &[], "A page of the documents that match a filter; 'cursor' for the next one",
+        Query r#"{"filter":{"age":{"$gte":18}},"sort":["-age"],"projection":["name"],"limit":100}"# => Page, queries::find;
+    post "/v1/collections/{collection}/count" count Reads Path(Read) 200 &[], "How many documents match",
+        CountQuery r#"{"filter":{"age":{"$gte":18}}}"# => Count, queries::count;
+    post "/v1/collections/{collection}/distinct" distinct Reads Path(Read) 200 &[], "The different values of a field; an array gives its elements",
+        DistinctQuery r#"{"field":"city","filter":{"age":{"$gte":18}}}"# => Distinct, queries::distinct;
+    post "/v1/collections/{collection}/group" group Reads Path(Read) 200 &[], "Count, sum, minimum, maximum and average for groups of documents",
+        GroupQuery r#"{"by":"city","fields":{"people":{"$count":{}},"age":{"$avg":"age"}},"sort":["-people"]}"# => Groups, queries::group;
+    post "/v1/collections/{collection}/find_and_update" find_and_update Writes Path(Write) 200 &[], "Changes the first matching document atomically, and returns it",
+        FindAndUpdate r#"{"filter":{"state":"new"},"sort":["-priority"],"patch":{"$set":{"state":"taken"}}}"# => WriteResult, queries::find_and_update;
+    post "/v1/collections/{collection}/find_and_delete" find_and_delete Writes Path(Write) 200 &[], "Deletes the first matching document atomically, and returns it",
+        FindAndDelete r#"{"filter":{"state":"done"},"sort":["created"]}"# => WriteResult, queries::find_and_delete;
+    post "/v1/collections/{collection}/explain" explain Reads Path(Read) 200 &[], "The query plan: how the documents are found, and how many are read",
+        Query r#"{"filter":{"age":{"$gte":18}}}"# => Plan, queries::explain;
+    post "/v1/collections/{collection}/patch" patch_where Writes Path(Write) 200 &[], "Changes all matching documents atomically, or the next batch of them",
+        PatchQuery r#"{"filter":{"age":{"$gte":18}},"patch":{"$set":{"adult":true}}}"# => WriteResult, queries::patch;
+    post "/v1/collections/{collection}/delete" delete_where Writes Path(Write) 200 &[],
+        "Deletes all documents that match; 'exact' instead of 'filter' names attributes to be equal",
+        DeleteQuery r#"{"filter":{"age":{"$lt":18}}}"# => WriteResult, queries::delete;
+    post "/v1/batch" batch Writes Somewhere(Write) 200 &[], "Writes of several documents and collections, all or none",
+        Batch r#"{"writes":[{"op":"insert","collection":"people","document":{"name":"Bo"}},{"op":"delete","collection":"people","id":"0ax1"}]}"# => BatchResult, batch::commit;
+    get "/v1/changes" changes Reads All(Read) 200 &["after"], "Changes of all collections after an index, at most about 1000; 'through' is the index for the next request", None => Changes, watch::changes;
+    get "/v1/watch" watch_all Other All(Read) 200 &["after", "state", "watch_token"], "Changes of all collections, as server-sent events; 'Last-Event-ID' resumes after an event", None => None, watch::all;
+    get "/v1/collections/{collection}/watch" watch_collection Other Path(Read) 200 &["after", "state", "filter", "watch_token"],
+        "Changes of a collection, as server-sent events; with 'state' all its documents first", None => None, watch::one;
+    post "/v1/watch_tokens" create_watch_token Other Somewhere(Read) 200 &[], "A token that opens only watches, and expires; for the address of an EventSource",
+        WatchTokenOptions r#"{"collection":"people","expire_after_ms":3600000}"# => WatchToken, watch::create_token;
+};
+
+/// Checks a request against its route, and calls the handler.
+pub(super) async fn answered(
+    front: &Arc<AppState>,
+    route: &'static HttpRoute,
+    params: PathParams,
+    caller: Caller,
+    client: &Client,
+    request: Request,
+) -> Result<Response, Problem> {
+    let pairs = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
+    let Query(pairs) = pairs.map_err(|error| Problem::bad("query", error))?;
+    let mut query = BTreeMap::new();
+    for (name, value) in pairs {
+        if !takes(route, &name) {
+            let known: Vec<_> = route.kind.query().iter().chain(route.query).copied().collect();
+            return Err(Problem::bad("query", format!("unknown parameter '{name}'; allowed: {}", known.join(", "))));
+        }
+        if query.insert(name.clone(), value).is_some() {
+            return Err(Problem::bad("query", format!("'{name}' is given twice")));
+        }
+    }
+    let (parts, content) = request.into_parts();
+    let (owner, connection) =
+        (Owner::new(client.address.ip(), caller.key().map(|key| key.name())), client.connection.clone());
+    let (headers, body, waited) = (parts.headers, Bytes::new(), Duration::ZERO);
+    let mut asked = HttpRequest { caller, owner, connection, params, query, headers, body, waited };
+    asked.caller.check(route.rule.need(&asked.param("collection")))?;
+    let (patience, budgets) = (asked.timeout()?, &front.budgets);
+    asked.body = body::read(content, &front.options.limits, &budgets.requests, patience).await?;
+    // Only now, because many clients read the response only after they have sent the whole body.
+    if route.changes() {
+        meaning::check_headers(&parts.method, &asked.headers)?;
+    }
+    let turns = match route.kind {
+        RouteKind::Writes => &front.turns.writes,
+        RouteKind::Reads => &front.turns.reads,
+        RouteKind::Other => &front.turns.others,
+    };
+    // The other half of the time is for the work. A write that begins just before its deadline would end as "unknown".
+    let (queued, patience) = (Instant::now(), patience / 2);
+    let _turn = client.connection.turn(turns, &asked.owner, patience).await?;
+    asked.waited = queued.elapsed().min(patience);
+    let key = asked.caller.key().cloned().zip(front.options.keys.as_ref());
+    let work = worker::run(handle(front.clone(), route, asked));
+    // The body and the answer can each take minutes, in which the key may be removed. For writes, the log checks that.
+    let response = match key.filter(|_| route.kind != RouteKind::Writes) {
+        None => work.await?,
+        Some((key, checker)) => {
+            checker.confirm(&key, route.changes()).await?;
+            let response = tokio::select! {
+                response = work => response?,
+                why = checker.ended(&key) => return Err(match route.changes() {
+                    true => DocumentError::Unknown(why.to_string()).into(),
+                    false => why.into(),
+                }),
+            };
+            // After a pause of the process, the answer can come before the next regular check of the key.
+            if !route.changes() {
+                checker.confirm(&key, false).await?;
+            }
+            response
+        }
+    };
+    body::count_response(response, &budgets.responses, route.kind == RouteKind::Writes).await
+}
+
+/// Calls the handler of the route; on a worker thread if the body is large.
+async fn handle(front: Arc<AppState>, route: &'static HttpRoute, asked: HttpRequest) -> Result<Response, Problem> {
+    let bytes = asked.body.len();
+    let _reservation = if bytes > worker::INLINE_BYTES_MAX {
+        let reserved = tokio::time::timeout(asked.timeout()?, front.budgets.parsed.reserve(bytes)).await;
+        Some(reserved.map_err(|_| body::busy())?)
+    } else {
+        None
+    };
+    worker::move_if_large(bytes).await;
+    if route.takes == NOTHING && !asked.is_empty() {
+        return Err(Problem::bad("body", "this route does not accept a body"));
+    }
+    if route.changes() && !route.path.ends_with("{id}") {
+        asked.refuse_conditions()?;
+    }
+    if may_have_patterns(&asked.body) {
+        return patterns::in_turn(asked.timeout()?, async { (route.does)(front, asked).await }).await;
+    }
+    (route.does)(front, asked).await
+}
+
+fn takes(route: &HttpRoute, name: &str) -> bool {
+    route.kind.query().contains(&name) || route.query.contains(&name)
+}

@@ -1,0 +1,146 @@
+//! The interface between a page and its server.
+
+use super::form::Fields;
+use super::markup::Html;
+use crate::web::server::keys::KeyChecker;
+use crate::web::server::probes::Probes;
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Default limit of a request body, in bytes.
+pub(super) const FORM_BYTES_MAX: usize = 64 << 10;
+
+/// A web page. The server calls [`Page::view`] and [`Page::answer`] on worker threads, so both may block.
+/// Only requests that have passed the gate reach the page.
+pub trait Page: Send + Sync {
+    /// Returns the page's name in the header.
+    fn name(&self) -> &'static str;
+
+    /// Returns the page's own scripts and style sheets. The frame links them after the shared assets.
+    fn assets(&self) -> &'static [Asset];
+
+    /// Renders the present state: for `GET /`, and repeatedly while a tab watches.
+    fn view(&self) -> PageView;
+
+    /// Answers a request. `None` gives the live view for `GET /`, and the status 404 for other requests.
+    fn answer(&self, request: &PageRequest) -> Option<PageReply>;
+
+    /// Returns the time between two live views.
+    fn refresh_interval(&self) -> Duration {
+        Duration::from_millis(250)
+    }
+
+    /// Returns a larger limit for the body of a POST to this path, in bytes. Forms have at most 64 KiB.
+    fn upload_bytes_max(&self, _path: &str) -> Option<usize> {
+        None
+    }
+
+    /// Returns the paths that the page takes if it shares its port with the REST API.
+    fn paths(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    /// Returns the access keys that may read the page.
+    fn keys(&self) -> Option<Arc<KeyChecker>> {
+        None
+    }
+
+    /// Returns what answers `/livez` and `/readyz` on the page's port.
+    fn probes(&self) -> Option<Arc<Probes>> {
+        None
+    }
+}
+
+/// A file below `/assets/`. Assets contain no data, and need no login.
+#[derive(Clone, Copy, Debug)]
+pub struct Asset {
+    /// File name that ends with `.css`, `.js` or `.svg`.
+    pub name: &'static str,
+    /// Content of the file.
+    pub text: &'static str,
+}
+
+/// The state that the tint of a page and the icon of its tab show.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum Sky {
+    /// Plain paper: all is well.
+    Well,
+    /// Blue: work is in progress, or somebody waits.
+    Busy,
+    /// Yellow: the page needs a look.
+    Look,
+    /// Red: something has stopped.
+    Down,
+    /// Grey: the state is unknown.
+    #[default]
+    Unknown,
+}
+
+impl Sky {
+    /// Returns the class in the style sheet.
+    pub fn class(self) -> &'static str {
+        match self {
+            Sky::Well => "well",
+            Sky::Busy => "busy",
+            Sky::Look => "look",
+            Sky::Down => "down",
+            Sky::Unknown => "unknown",
+        }
+    }
+}
+
+/// The content of a page at one moment.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct PageView {
+    /// Title of the tab.
+    pub title: String,
+    /// Tint and icon.
+    pub sky: Sky,
+    /// Text at the right of the header, such as "As seen from alpha".
+    pub note: String,
+    /// Name of the server in the sentence "... has not answered for 6 s".
+    pub source: String,
+    /// Content of the element `main`.
+    pub main: Html,
+    /// Content of the element `footer`.
+    pub footer: Html,
+}
+
+/// A GET or POST request with its whole body.
+#[derive(Clone, Default, Debug)]
+pub struct PageRequest {
+    /// Whether the method is POST. Only a POST may change something.
+    pub is_post: bool,
+    /// Path without the query, not decoded.
+    pub path: String,
+    /// Fields of the query.
+    pub query: Fields,
+    /// All headers, such as `content-type` and `accept`.
+    pub headers: hyper::http::HeaderMap,
+    /// Body of a POST. [`Fields::parse`] decodes a form.
+    pub body: Bytes,
+}
+
+/// The answer to a request. Every answer is sent with `Cache-Control: no-store`.
+#[derive(Debug)]
+pub enum PageReply {
+    /// An HTTP status, a content type and the content.
+    Content(u16, &'static str, Bytes),
+    /// An HTTP status and a whole page without live changes.
+    View(u16, PageView),
+    /// Sends the browser to this path (status 303).
+    SeeOther(String),
+}
+
+impl PageReply {
+    /// Returns a JSON answer.
+    pub fn json(status: u16, value: &serde_json::Value) -> Self {
+        PageReply::Content(status, "application/json", value.to_string().into())
+    }
+
+    /// Returns one line of plain text.
+    pub fn text(status: u16, line: &str) -> Self {
+        PageReply::Content(status, "text/plain; charset=utf-8", format!("{line}\n").into())
+    }
+}

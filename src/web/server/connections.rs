@@ -1,0 +1,256 @@
+//! The open connections of a port, and their requests and watches. This is the one rule for load:
+//!
+//! | what | limit | without room |
+//! |---|---|---|
+//! | a connection | [`ConnectionLimit`] | an idle one is *displaced*: it has two seconds left, in which a request gets status 503 |
+//! | a request | three quarters of the connections | refused, or a stalled one or one of a larger client is displaced |
+//! | the work for a request | the [`Turns`] of its front | waits for a limited time, and is then refused |
+//! | a watch | [`Turns`]; it is no longer a connection | refused |
+//!
+//! Probes need no room. A refusal has the effect "not done", and the [`LoadMeter`] counts it.
+
+use super::meter::{Counted, Load, LoadMeter};
+use super::turns::{Owner, Turn, Turns};
+use crate::base::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
+use crate::base::time::Time;
+use http_body_util::BodyExt;
+use hyper::body::Body;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, Semaphore};
+
+/// Time without progress after which a request may be closed to make room for a new request.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// Time that a displaced connection has left. Its client may have sent a request already, and must learn the effect.
+const LEAVING_TIME: Duration = Duration::from_secs(2);
+/// So many displaced connections may stay for that time, or a quarter of the limit if that is more.
+const LEAVING_MIN: usize = 64;
+/// How long a request without a timeout of its own waits for its turn.
+pub(crate) const TURN_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Connections {
+    /// Locked only briefly.
+    limit: Mutex<ConnectionLimit<Arc<Signal>>>,
+    leaving: Semaphore,
+    watches: Turns,
+    meter: Arc<LoadMeter>,
+    started: Instant,
+}
+
+/// Something that happens once.
+#[derive(Default)]
+struct Signal {
+    is_raised: AtomicBool,
+    raised: Notify,
+}
+
+impl Signal {
+    fn raise(&self) {
+        self.is_raised.store(true, Ordering::SeqCst);
+        self.raised.notify_waiters();
+    }
+
+    fn is_raised(&self) -> bool {
+        self.is_raised.load(Ordering::SeqCst)
+    }
+
+    async fn wait(&self) {
+        // The future is notified from its creation on, so no raise falls between it and the look.
+        let raised = self.raised.notified();
+        if !self.is_raised() {
+            raised.await;
+        }
+    }
+}
+
+impl Connections {
+    pub(crate) fn new(connections_max: usize, watches_max: usize, meter: Arc<LoadMeter>) -> Arc<Self> {
+        Arc::new(Connections {
+            limit: Mutex::new(ConnectionLimit::new(connections_max, STALLED_AFTER)),
+            leaving: Semaphore::new((connections_max / 4).clamp(LEAVING_MIN, Semaphore::MAX_PERMITS)),
+            watches: Turns::new(watches_max),
+            meter,
+            started: Instant::now(),
+        })
+    }
+
+    /// Adds a new connection. If there is no room, an idle one is displaced.
+    pub(crate) fn connected(self: &Arc<Self>, from: IpAddr) -> AcceptedConnection {
+        let (displaced, open) = (Arc::<Signal>::default(), self.meter.count(Load::Connections));
+        let (id, other) = self.limit().connected(from, displaced.clone(), self.now());
+        self.displace(other);
+        AcceptedConnection(Arc::new(Place { all: self.clone(), id, displaced, cut: Signal::default(), _open: open }))
+    }
+
+    fn displace(&self, connection: Option<Arc<Signal>>) {
+        if let Some(displaced) = connection {
+            displaced.raise();
+            self.meter.record(Load::Displaced);
+        }
+    }
+
+    fn refuse(&self) -> NoRoom {
+        self.meter.record(Load::Refused);
+        NoRoom
+    }
+
+    fn limit(&self) -> MutexGuard<'_, ConnectionLimit<Arc<Signal>>> {
+        self.limit.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO + self.started.elapsed()
+    }
+}
+
+/// One open connection. It keeps its place until the last clone is dropped.
+#[derive(Clone)]
+pub(crate) struct AcceptedConnection(Arc<Place>);
+
+struct Place {
+    all: Arc<Connections>,
+    id: ConnectionId,
+    displaced: Arc<Signal>,
+    cut: Signal,
+    _open: Counted,
+}
+
+impl AcceptedConnection {
+    /// Serves the connection with `serve`, until it ends, is cut, or has to make room for another one.
+    pub(crate) async fn serve<T>(&self, serve: impl Future<Output = T>) -> Option<T> {
+        let leave = async {
+            self.0.displaced.wait().await;
+            if let Ok(_permit) = self.0.all.leaving.try_acquire() {
+                tokio::time::sleep(LEAVING_TIME).await;
+            }
+        };
+        tokio::select! {
+            ended = serve => Some(ended),
+            () = self.0.cut.wait() => None,
+            () = leave => None,
+        }
+    }
+
+    /// Ends [`AcceptedConnection::serve`].
+    #[cfg(feature = "http")]
+    pub(super) fn cut(&self) {
+        self.0.cut.raise();
+    }
+
+    pub(super) fn is_cut(&self) -> bool {
+        self.0.cut.is_raised()
+    }
+
+    pub(super) fn is_displaced(&self) -> bool {
+        self.0.displaced.is_raised()
+    }
+
+    /// Records that bytes of a request or response were transferred.
+    pub(crate) fn progress(&self) {
+        self.0.all.limit().progress(self.0.id, self.0.all.now());
+    }
+
+    /// Stops counting this connection, because it carries a watch. Further requests on the connection are refused.
+    pub(super) fn release_place(&self) {
+        self.0.all.limit().closed(self.0.id);
+    }
+
+    /// A request begins. It ends when the result is dropped.
+    ///
+    /// # Errors
+    /// Too many other requests are in progress.
+    pub(crate) fn request(&self) -> Result<RequestInProgress, NoRoom> {
+        let Place { all, id, .. } = &*self.0;
+        let begun = all.limit().request_begins(*id, all.now());
+        all.displace(begun.map_err(|NoRoom| all.refuse())?);
+        Ok(RequestInProgress { connection: self.clone(), _turn: None })
+    }
+
+    /// Waits until the server can work on the current request.
+    ///
+    /// # Errors
+    /// `patience` is over, or another client needs the place.
+    pub(crate) async fn turn(&self, turns: &Turns, owner: &Owner, patience: Duration) -> Result<Turn, NoRoom> {
+        let Place { all, id, displaced, .. } = &*self.0;
+        let turn = match turns.try_take(owner) {
+            Some(turn) => turn,
+            None => {
+                let _waiting = all.meter.count(Load::Waiting);
+                tokio::select! {
+                    // The displacement comes first: work that begins now could be cut before its response.
+                    biased;
+                    () = displaced.wait() => return Err(all.refuse()),
+                    turn = turns.take(owner) => turn,
+                    () = tokio::time::sleep(patience) => return Err(all.refuse()),
+                }
+            }
+        };
+        all.limit().awaits_server(*id);
+        Ok(turn)
+    }
+
+    /// Begins a request that needs its turn for the whole transfer, as at a gateway.
+    ///
+    /// # Errors
+    /// As [`AcceptedConnection::request`] and [`AcceptedConnection::turn`].
+    #[cfg(all(feature = "ring", feature = "http"))]
+    pub(crate) async fn transfer(&self, turns: &Turns, owner: &Owner) -> Result<RequestInProgress, NoRoom> {
+        let mut request = self.request()?;
+        request._turn = Some(self.turn(turns, owner, TURN_TIMEOUT).await?);
+        // From here on, it may be the client that stalls.
+        self.progress();
+        Ok(request)
+    }
+
+    /// Takes a place for a watch.
+    ///
+    /// # Errors
+    /// Too many watches are open, in all or of this owner.
+    pub(crate) fn watch(&self, owner: &Owner) -> Result<OpenWatch, NoRoom> {
+        let all = &self.0.all;
+        let turn = all.watches.try_take(owner).ok_or_else(|| all.refuse())?;
+        Ok(OpenWatch { _turn: turn, _open: all.meter.count(Load::Watches) })
+    }
+}
+
+/// The place of a watch.
+pub(crate) struct OpenWatch {
+    _turn: Turn,
+    _open: Counted,
+}
+
+/// Keeps `value` until the last byte of `body` has been handed to the connection, or the connection has ended.
+pub(crate) fn keep_until_sent<B: Body, T>(value: T, body: B) -> impl Body<Data = B::Data, Error = B::Error> {
+    body.map_err(move |error| {
+        let _kept = &value;
+        error
+    })
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.all.limit().closed(self.id);
+    }
+}
+
+/// A request that is being received, processed or answered.
+pub(crate) struct RequestInProgress {
+    connection: AcceptedConnection,
+    _turn: Option<Turn>,
+}
+
+impl RequestInProgress {
+    /// Ends the request when the last byte of its answer has been handed to the connection.
+    pub(crate) fn until_sent<B: Body>(self, answer: B) -> impl Body<Data = B::Data, Error = B::Error> {
+        keep_until_sent(self, answer)
+    }
+}
+
+impl Drop for RequestInProgress {
+    fn drop(&mut self) {
+        let Place { all, id, .. } = &*self.connection.0;
+        all.limit().request_ends(*id, all.now());
+    }
+}

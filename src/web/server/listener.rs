@@ -1,0 +1,183 @@
+//! The connection loop: accepts connections within their limit, and hands them to a front.
+
+use super::connections::{AcceptedConnection, Connections};
+use super::handshake;
+use super::limits::{HttpLimits, connections_by_default};
+use super::meter::LoadMeter;
+use super::pauses::{LOOK_EVERY, Pauses};
+use super::socket::Socket;
+use super::spread::Spread;
+use crate::web::tls::{Acceptor, ServerCertificate};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// How long connections have to end when the thread is stopped.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum unsent bytes in the system's buffer. The end of a response cannot be cut off once it is there.
+#[cfg(target_os = "linux")]
+const NOT_SENT_BYTES_MAX: u32 = 256 << 10;
+
+/// How a port accepts connections.
+pub(crate) struct PortRules {
+    /// Open connections, including those in their handshake.
+    pub(crate) connections_max: usize,
+    /// Open streams of events.
+    pub(crate) watches_max: usize,
+    pub(crate) meter: Arc<LoadMeter>,
+    /// With a certificate, the port accepts only TLS.
+    pub(crate) certificate: Option<ServerCertificate>,
+    /// Time from the connection to the end of its handshake.
+    pub(crate) handshake_timeout: Duration,
+    /// The most threads that serve connections.
+    pub(crate) threads_max: usize,
+}
+
+impl PortRules {
+    pub(crate) fn new(limits: &HttpLimits, certificate: Option<ServerCertificate>) -> Self {
+        PortRules {
+            connections_max: limits.connections,
+            watches_max: limits.watches,
+            meter: Arc::default(),
+            certificate,
+            handshake_timeout: limits.head_timeout,
+            threads_max: 1,
+        }
+    }
+
+    /// Returns the rules for a port that has only a page. That port has so many streams of events as connections.
+    pub(crate) fn of_page(connections: Option<usize>, certificate: Option<ServerCertificate>) -> Self {
+        // The REST API may need the other half of the sockets.
+        let connections = connections.unwrap_or_else(|| connections_by_default() / 2);
+        PortRules::new(&HttpLimits { connections, watches: connections, ..HttpLimits::default() }, certificate)
+    }
+}
+
+/// What answers on a port.
+pub(crate) trait Front: Send + Sync + 'static {
+    /// Decides whether a new connection gets a place. To refuse, a front may write a short reply without waiting.
+    fn admits(&self, _from: SocketAddr, _stream: &TcpStream) -> bool {
+        true
+    }
+
+    /// Returns the reply to a client that begins with the bytes `_first` on a port that needs TLS.
+    fn refusal_without_tls(&self, _first: &[u8]) -> String {
+        handshake::http_refusal()
+    }
+
+    /// Serves all requests of one connection. The future is dropped soon after another connection needs the place.
+    fn serve(self: Arc<Self>, socket: Socket, client: Client) -> impl Future<Output = io::Result<()>> + Send;
+}
+
+/// The other side of a connection.
+#[derive(Clone)]
+pub(crate) struct Client {
+    pub(crate) address: SocketAddr,
+    pub(crate) is_tls: bool,
+    pub(crate) connection: AcceptedConnection,
+    /// Changes when the server stops.
+    pub(crate) stopping: watch::Receiver<bool>,
+}
+
+/// Serves connections until `stopping` changes.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    mut stopping: watch::Receiver<bool>,
+    rules: PortRules,
+    front: Arc<impl Front>,
+) {
+    let mut spread = Spread::new(rules.threads_max);
+    let (connections, mut tasks) =
+        (Connections::new(rules.connections_max, rules.watches_max, rules.meter), JoinSet::new());
+    let acceptor = rules.certificate.map(Acceptor::start);
+    let (pauses, mut pause_count) = (Arc::new(Pauses::new()), 0);
+    loop {
+        let accepting = tokio::time::timeout(LOOK_EVERY, accept(&listener, &mut stopping));
+        let Some(accepted) = accepting.await.transpose() else { break };
+        if pauses.count() != pause_count {
+            pause_count = pauses.count();
+            tasks.abort_all();
+            // The system has taken these connections during the pause.
+            while socket2::SockRef::from(&listener).accept().is_ok() {}
+            continue;
+        }
+        let Ok((stream, from)) = accepted else { continue };
+        while tasks.try_join_next().is_some() {} // remove finished tasks
+        if !front.admits(from, &stream) {
+            continue;
+        }
+        let connection = connections.connected(from.ip());
+        let _ = stream.set_nodelay(true); // a failure only delays responses
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(NOT_SENT_BYTES_MAX);
+        let client = Client {
+            address: from,
+            is_tls: acceptor.is_some(),
+            connection: connection.clone(),
+            stopping: stopping.clone(),
+        };
+        // The socket must leave this thread's runtime before it can enter another.
+        let serve = open(stream.into_std(), client, acceptor.clone(), rules.handshake_timeout, front.clone());
+        let pauses = pauses.clone();
+        let task = async move {
+            // After a pause, this task may run before the loop does.
+            match connection.serve(pauses.until_next(pause_count, serve)).await {
+                Some(Ok(())) => {}
+                Some(Err(error)) => log::debug!(target: "nodewright::http", "the connection of {from} broke: {error}"),
+                None => log::debug!(target: "nodewright::http", "the connection of {from} lost its place or its key"),
+            }
+        };
+        tasks.spawn_on(task, &spread.choose(tasks.len()));
+    }
+    drop(listener);
+    drain(tasks).await;
+}
+
+/// Hands a connection to the front, after the handshake if the port has TLS. Until its first request the connection
+/// counts as idle, so stalled handshakes only displace each other.
+async fn open(
+    stream: io::Result<std::net::TcpStream>,
+    mut client: Client,
+    acceptor: Option<Acceptor>,
+    handshake_timeout: Duration,
+    front: Arc<impl Front>,
+) -> io::Result<()> {
+    let stream = TcpStream::from_std(stream?)?;
+    let Some(acceptor) = acceptor else { return front.serve(Box::new(stream), client).await };
+    let secure = handshake::secure(stream, &acceptor, |first| front.refusal_without_tls(first));
+    let socket = tokio::select! {
+        secured = tokio::time::timeout(handshake_timeout, secure) => secured??,
+        _ = client.stopping.changed() => return Ok(()),
+    };
+    front.serve(socket, client).await
+}
+
+/// The next connection; `None` once the thread is to stop.
+async fn accept(listener: &TcpListener, stopping: &mut watch::Receiver<bool>) -> Option<(TcpStream, SocketAddr)> {
+    loop {
+        let accepted = tokio::select! {
+            _ = stopping.changed() => return None,
+            accepted = listener.accept() => accepted,
+        };
+        match accepted {
+            Ok(accepted) => return Some(accepted),
+            Err(error) => {
+                // The process may be out of file descriptors. Wait for other connections to close.
+                log::warn!(target: "nodewright::http", "cannot accept a connection: {error}");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+}
+
+/// Waits until all connections have ended. Closes the remaining connections after two seconds.
+async fn drain(mut connections: JoinSet<()>) {
+    let ended = async { while connections.join_next().await.is_some() {} };
+    if tokio::time::timeout(STOP_TIMEOUT, ended).await.is_err() {
+        log::debug!(target: "nodewright::http", "connections that did not end in time are cut");
+    }
+}

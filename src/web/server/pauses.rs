@@ -1,0 +1,47 @@
+//! Notices that the server has stood still for long, as in a paused container or a suspended machine.
+//!
+//! Requests wait in the sockets meanwhile, and their timeouts begin only when they are read. A repeated write could thus
+//! outlast its idempotency key, and be done twice. So such a pause ends all connections.
+
+use crate::base::time::Time;
+use crate::runtime::transport::TransportClock;
+use std::future::poll_fn;
+use std::io;
+use std::sync::{Mutex, PoisonError};
+use std::task::Poll;
+use std::time::Duration;
+
+/// A longer time between two calls of [`Pauses::count`] is a pause. The life of a key allows a minute for a request's way.
+const GAP_MAX: Duration = Duration::from_secs(30);
+/// A server without work calls [`Pauses::count`] this often.
+pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) struct Pauses {
+    /// Unlike `Instant`, this clock counts the time in suspend.
+    clock: TransportClock,
+    /// The time of the last look, and the number of pauses until then.
+    seen: Mutex<(Time, u64)>,
+}
+
+impl Pauses {
+    pub(super) fn new() -> Self {
+        Pauses { clock: TransportClock::start(), seen: Mutex::default() }
+    }
+
+    /// Returns the number of pauses so far.
+    pub(super) fn count(&self) -> u64 {
+        let (mut seen, now) = (self.seen.lock().unwrap_or_else(PoisonError::into_inner), self.clock.now());
+        *seen = (now, seen.1 + u64::from(now.since(seen.0) > GAP_MAX));
+        seen.1
+    }
+
+    /// Runs `serve` while the number of pauses is `count`.
+    pub(super) async fn until_next(&self, count: u64, serve: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+        let mut serve = std::pin::pin!(serve);
+        poll_fn(|cx| match self.count() == count {
+            true => serve.as_mut().poll(cx),
+            false => Poll::Ready(Err(io::Error::other("the server was paused"))),
+        })
+        .await
+    }
+}
