@@ -57,11 +57,11 @@ extern crate self as nodewright;
 
 pub use base::encoding::{Encoding, EncodingError};
 pub use base::error::CallError;
+#[cfg(not(as_command))]
+pub use base::lsb;
 pub use base::{error, event, id};
 pub use bytes::Bytes;
 pub use component::{Undecodable, Unsent};
-#[cfg(feature = "cloud")]
-pub use node::Cloud;
 #[cfg(feature = "replicated_log")]
 pub use node::ClusterMember;
 pub use node::NodeHandle;
@@ -85,6 +85,8 @@ pub use runtime::transport::keys::{ClusterSecret, KeyError, KeyPair, PublicKey};
 pub use runtime::{ComponentRestarted, DeadLetter, ExitReason, NodeCounters, NodeRestarted, Pending, use_one_arena};
 #[cfg(feature = "actors")]
 pub use service::actor;
+#[cfg(feature = "cloud")]
+pub use service::cloud::Cloud;
 #[cfg(not(as_command))]
 pub use service::topic;
 
@@ -207,13 +209,19 @@ pub mod map {
 /// HTTP server need the feature `http`.
 #[cfg(feature = "documents")]
 pub mod documents {
+    pub use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
     #[cfg(feature = "http")]
-    pub use crate::node::Http;
-    pub use crate::node::{
+    pub use crate::service::documents::api::Http;
+    pub use crate::service::documents::api::{
         AsyncChanges, Changes, CollectionEvent, CollectionStream, DocumentIter, Documents, DocumentsHandle, WriteBatch,
         WriteProgress,
     };
-    pub use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
+    #[cfg(feature = "http")]
+    pub use crate::service::documents::http::Problem;
+    #[cfg(feature = "http")]
+    pub use crate::service::documents::http::client::{
+        HttpClient, HttpClientRequest, HttpResponse, RemoteDocument, ServerEvent, ServerEvents, segment,
+    };
     pub use crate::service::documents::query::{
         Direction, Filter, Grouping, Patch, PatchError, Path, Projection, QueryError, Sort,
     };
@@ -224,13 +232,9 @@ pub mod documents {
         Written,
     };
     #[cfg(feature = "http")]
-    pub use crate::web::client::{
-        HttpClient, HttpClientRequest, HttpResponse, RemoteDocument, ServerEvent, ServerEvents, segment,
-    };
-    #[cfg(feature = "http")]
     pub use crate::web::tls::{TlsError, TrustedRoots};
     #[cfg(feature = "http")]
-    pub use crate::web::{BearerToken, Problem, TokenError};
+    pub use crate::web::{BearerToken, TokenError};
 }
 
 /// The ring's file store: large files in parts, with copies on several nodes.
@@ -239,9 +243,9 @@ pub mod documents {
 /// files in a running node. Other programs use a [`Client`](ring::Client). Needs the feature `ring`.
 #[cfg(feature = "ring")]
 pub mod ring {
-    pub use crate::node::{Durability, Ring, RingError, RingHandle};
-    pub use crate::ring_client::{Client, Download, PushOptions};
-    pub use crate::service::ring::client::FolderEntry;
+    pub use crate::service::ring::api::{Durability, Ring, RingError, RingHandle};
+    pub use crate::service::ring::client::{Client, Download, PushOptions};
+    pub use crate::service::ring::client_rules::FolderEntry;
     pub use crate::service::ring::member::ConnectionReset;
     pub use crate::service::ring::name::{FileName, NameError};
     pub use crate::service::ring::text::ClientError;
@@ -259,7 +263,7 @@ pub mod ring {
 #[cfg(feature = "stego")]
 pub mod stego {
     #[cfg(feature = "stego_service")]
-    pub use crate::node::{Steganography, StegoClient, TaskError, TaskImage, verify_payload};
+    pub use crate::service::stego::api::{Steganography, StegoClient, TaskError, TaskImage, verify_payload};
     #[cfg(feature = "stego_service")]
     pub use crate::service::stego::service::{OwnerKey, StegoStats, TaskDone, TaskId, TaskInput};
     pub use crate::service::stego::{
@@ -277,7 +281,7 @@ pub mod stego {
 /// [`Peer`](sharing::Peer). [The guide](guide::sharing) states the guarantees. Needs the feature `sharing`.
 #[cfg(feature = "sharing")]
 pub mod sharing {
-    pub use crate::node::sharing::{Peer, PeerOptions, PublishOptions, Sharing};
+    pub use crate::service::sharing::api::{Peer, PeerOptions, PublishOptions, Sharing};
     pub use crate::service::sharing::error::{Refusal, SharingError};
     pub use crate::service::sharing::identity::{PersonId, PictureId};
     pub use crate::service::sharing::invitation::Invitation;
@@ -301,10 +305,6 @@ mod cli;
 pub mod cli;
 pub mod component;
 pub mod guide;
-#[cfg(feature = "stego")]
-mod image_file;
-#[cfg(not(as_command))]
-pub mod lsb;
 #[cfg(not(feature = "lab"))]
 mod node;
 #[cfg(feature = "lab")]
@@ -313,14 +313,6 @@ pub mod node;
 mod protocol;
 #[cfg(feature = "lab")]
 pub mod protocol;
-#[cfg(feature = "ring")]
-mod ring_client;
-#[cfg(all(feature = "http", feature = "ring"))]
-#[cfg(not(feature = "lab"))]
-mod ring_gateway;
-#[cfg(all(feature = "http", feature = "ring"))]
-#[cfg(feature = "lab")]
-pub mod ring_gateway;
 #[cfg(not(feature = "lab"))]
 mod runtime;
 #[cfg(feature = "lab")]

@@ -7,7 +7,7 @@ use super::serving::stop_requests;
 use super::store_folder::{FolderClaim, START_TIMEOUT};
 use super::supervise::{self, Supervised};
 use super::terminal::Terminal;
-use crate::node::sharing::draw_landscape;
+use crate::service::sharing::api::draw_landscape;
 use crate::service::sharing::invitation::Invitation;
 use serde_json::json;
 use std::path::{Path, PathBuf};

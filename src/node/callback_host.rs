@@ -47,7 +47,7 @@ impl Event for SlowCallback {
 }
 
 /// State that the component shares with the node's handle.
-pub(super) struct NodeState {
+pub(crate) struct NodeState {
     pub(super) windows: Arc<SendWindows>,
     pub(super) peer_directory: Arc<PeerDirectory>,
     pub(super) busy: CallbackTimer,

@@ -18,7 +18,7 @@ type OnEvent = Box<dyn FnMut(&AnyEvent) + Send>;
 
 /// All callbacks of a node, grouped by kind, in the order of registration.
 #[derive(Default)]
-pub(super) struct Callbacks {
+pub(crate) struct Callbacks {
     messages: Vec<(MessageType, OnMessage)>,
     typed: Vec<(Delivery, Envelope, BodyType, OnTyped)>,
     events: Vec<(EventType, OnEvent)>,

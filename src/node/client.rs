@@ -27,7 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The named services of a cloud that write.
 const ORDERED_SERVICES: [&str; 4] = ["CreateCollection", "DeleteCollection", "AddDocument", "DeleteDocument"];
 /// The parameter that gives such a write its place: `<session>:<number>`, in decimal. Nodes of version 0.3 ignore it.
-pub(super) const SESSION: &str = "session";
+pub(crate) const SESSION: &str = "session";
 
 /// A blocking client for named services. A client makes one call at a time, so create one for each thread.
 ///
@@ -45,7 +45,7 @@ pub(super) const SESSION: &str = "session";
 /// ```
 #[derive(Debug)]
 pub struct NodeClient {
-    pub(super) addresses: Vec<String>,
+    pub(crate) addresses: Vec<String>,
     /// The address in use, or to be tried next.
     at: usize,
     security: Security,

@@ -176,7 +176,8 @@ impl Node {
                 // The server is no component.
                 #[cfg(feature = "http")]
                 if let Some((ceiling, http)) = component.memory_ceiling.as_mut().zip(self.parts.web.http.as_ref()) {
-                    *ceiling = ceiling.saturating_add(crate::web::HttpOptions::memory_ceiling(&http.limits()));
+                    *ceiling = ceiling
+                        .saturating_add(crate::service::documents::http::HttpOptions::memory_ceiling(&http.limits()));
                 }
             }
         }

@@ -520,7 +520,8 @@ mod tests {
     #[cfg(feature = "ring")]
     #[test]
     fn a_setting_has_the_same_meaning_in_a_table_in_flat_keys_and_in_the_environment() {
-        let wanted = crate::node::Ring::from("data/alpha").copies(3).undo(std::time::Duration::from_secs(60));
+        let wanted =
+            crate::service::ring::api::Ring::from("data/alpha").copies(3).undo(std::time::Duration::from_secs(60));
         let variables = [("RING_DIR", "data/alpha"), ("RING_COPIES", "3"), ("RING_UNDO", "1m")];
         let variables = variables.map(|(name, value)| (format!("{PREFIX}{name}"), value.to_string()));
         for config in [

@@ -54,13 +54,13 @@ impl Node {
     }
 
     /// Returns the token of the services whose settings name none.
-    pub(super) fn own_token(&self) -> Option<&str> {
+    pub(crate) fn own_token(&self) -> Option<&str> {
         self.own_token.as_ref().map(|token| &*token.text)
     }
 
     /// Returns who may use the service whose settings are `section`. `token_file` is the service's setting.
     #[cfg(any(feature = "ring", feature = "stego_service"))]
-    pub(super) fn client_access(&self, section: &str, token_file: Option<&Path>) -> Result<ClientAccess, Wrong> {
+    pub(crate) fn client_access(&self, section: &str, token_file: Option<&Path>) -> Result<ClientAccess, Wrong> {
         match (token_file, self.own_token()) {
             (Some(path), _) => read_token(path).map(ClientAccess::with_token).map_err(|problem| {
                 Wrong::new(format!("{section}::token_file({path:?})"), problem, "a file with one line, the token")

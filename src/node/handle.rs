@@ -218,7 +218,7 @@ impl NodeHandle {
 
     /// Returns a handle whose blocking calls are [abandoned](crate::component::Reply::is_abandoned) when `requester` has gone.
     #[cfg(feature = "cloud")]
-    pub(super) fn on_behalf_of(&self, requester: &Waiter) -> Self {
+    pub(crate) fn on_behalf_of(&self, requester: &Waiter) -> Self {
         NodeHandle { requester: Some(requester.clone()), ..self.clone() }
     }
 
@@ -228,7 +228,7 @@ impl NodeHandle {
     }
 
     /// Refuses to block where no answer could arrive meanwhile.
-    pub(super) fn may_block(&self) -> Result<(), CallError> {
+    pub(crate) fn may_block(&self) -> Result<(), CallError> {
         match self.slot.driver.get() {
             Some(Driver::Simulated(_)) => Err(cannot_block()),
             Some(Driver::Threads(_)) | None => Ok(()),
@@ -236,7 +236,7 @@ impl NodeHandle {
     }
 
     /// Whether the node has stopped for good. A simulated node can always restart.
-    pub(super) fn has_stopped(&self) -> bool {
+    pub(crate) fn has_stopped(&self) -> bool {
         matches!(self.slot.driver.get(), Some(Driver::Threads(caller)) if caller.has_stopped())
     }
 
@@ -295,7 +295,7 @@ impl World {
 }
 
 /// Connects the handles that a builder gives out with the driver that later runs the node.
-pub(super) struct HandleBinding {
+pub(crate) struct HandleBinding {
     node: NodeHandle,
     #[cfg(feature = "tokio")]
     built_in: Option<tokio::runtime::Handle>,

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// The log in a node under construction.
 #[derive(Default)]
-pub(super) struct LogPart {
+pub(crate) struct LogPart {
     /// The last builder call that added the log.
     call: Option<String>,
     /// The user or a service has asked for the log, so nobody may exchange the replica for one of another group.
@@ -48,12 +48,12 @@ pub(super) struct LogPart {
 impl LogPart {
     /// Whether a call of [`Node::log_at`] depends on this replica.
     #[cfg(feature = "ring")]
-    pub(super) fn is_shared(&self) -> bool {
+    pub(crate) fn is_shared(&self) -> bool {
         self.is_shared
     }
 
     /// Whether the node leaves the other members of its directory behind.
-    pub(super) fn founds_group(&self) -> bool {
+    pub(crate) fn founds_group(&self) -> bool {
         #[cfg(feature = "replicated_log")]
         return self.new_group.is_some();
         #[cfg(not(feature = "replicated_log"))]
@@ -62,7 +62,7 @@ impl LogPart {
 
     /// Whether the log needs the state machines of services that the node does not run.
     #[cfg(any(feature = "documents", feature = "sharing"))]
-    pub(super) fn has_every_machine(&self) -> bool {
+    pub(crate) fn has_every_machine(&self) -> bool {
         self.has_every_machine
     }
 }
@@ -159,13 +159,13 @@ impl Node {
     }
 
     /// Adds the log for the builder call `call`.
-    pub(super) fn log_at(&mut self, dir: PathBuf, call: String) -> &mut Self {
+    pub(crate) fn log_at(&mut self, dir: PathBuf, call: String) -> &mut Self {
         self.parts.log.is_shared = true;
         self.exchangeable_log_at(dir, call)
     }
 
     /// Adds the log for a service that can move to the log of another group.
-    pub(super) fn exchangeable_log_at(&mut self, dir: PathBuf, call: String) -> &mut Self {
+    pub(crate) fn exchangeable_log_at(&mut self, dir: PathBuf, call: String) -> &mut Self {
         if let Some(other) = self.dir.as_ref().filter(|other| **other != dir) {
             let problem = format!("a node has one directory, and this one has {} already", other.display());
             self.bad(&call, problem, "give both calls the same directory");

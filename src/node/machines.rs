@@ -19,7 +19,7 @@ const NAME_BYTES_MAX: usize = 64;
 
 /// The users' machines in a node under construction.
 #[derive(Default)]
-pub(super) struct MachinesPart {
+pub(crate) struct MachinesPart {
     types: MachineTypes,
     /// The builder call that is adding machines now, unless that is [`CALL`].
     call: Option<&'static str>,

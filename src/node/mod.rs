@@ -29,38 +29,24 @@
 
 mod ask;
 mod body;
-mod builder;
+pub(crate) mod builder;
 pub mod callback_host;
 mod callback_timer;
 mod callback_watchdog;
 mod callbacks;
-#[cfg(feature = "documents")]
-mod changes;
 mod check;
-mod client;
+pub(crate) mod client;
 mod closure_slot;
-#[cfg(feature = "cloud")]
-mod cloud;
 #[cfg(feature = "replicated_log")]
 pub mod cluster;
-#[cfg(feature = "documents")]
-mod collection_stream;
 mod compose;
 mod config;
-#[cfg(feature = "stego")]
-pub(crate) mod converters;
 pub(crate) mod credentials;
-#[cfg(feature = "documents")]
-mod document_iter;
-#[cfg(feature = "documents")]
-mod documents;
 mod error;
 mod full_mesh;
-mod handle;
-#[cfg(feature = "http")]
-mod http;
+pub(crate) mod handle;
 #[cfg(feature = "replicated_log")]
-mod identity;
+pub(crate) mod identity;
 mod join;
 #[cfg(feature = "replicated_log")]
 mod leases;
@@ -84,25 +70,19 @@ mod outgoing_request;
 pub mod overview;
 #[cfg(feature = "pages")]
 mod pages;
-mod part;
+pub(crate) mod part;
 mod peer_directory;
 mod publisher;
 mod receipt;
-#[cfg(feature = "ring")]
-mod ring;
-mod running;
+pub(crate) mod running;
 mod send_path;
 mod send_route;
 mod send_window;
 mod sender;
 pub mod services;
-#[cfg(feature = "sharing")]
-pub mod sharing;
 mod shown_states;
 mod start;
 mod stats;
-#[cfg(feature = "stego_service")]
-mod stego;
 #[cfg(feature = "tokio")]
 mod tokio_runtime;
 #[cfg(feature = "pages")]
@@ -114,32 +94,20 @@ pub use ask::Ask;
 pub use body::Body;
 #[cfg(feature = "cli")]
 pub(crate) use builder::Guard;
-#[cfg(feature = "http")]
-pub use builder::Http;
-pub use builder::{Documents, LeaderElection, Node};
+pub use builder::{LeaderElection, Node};
 #[cfg(feature = "pages")]
 pub use builder::{Pages, Tls};
 pub use callback_host::SlowCallback;
-#[cfg(feature = "documents")]
-pub use changes::{AsyncChanges, Changes};
 #[cfg(all(feature = "cli", feature = "ring"))]
 pub(crate) use check::MEMBERS;
 pub use client::NodeClient;
 #[cfg(feature = "cli")]
 pub(crate) use client::are_several_nodes;
-#[cfg(feature = "cloud")]
-pub use cloud::Cloud;
 #[cfg(feature = "replicated_log")]
 pub use cluster::ClusterMember;
-#[cfg(feature = "documents")]
-pub use collection_stream::{CollectionEvent, CollectionStream};
 pub use config::{Config, ConfigError, config_example};
 #[cfg(feature = "cli")]
 pub(crate) use config::{Wording, with_home};
-#[cfg(feature = "documents")]
-pub use document_iter::{DocumentIter, WriteProgress};
-#[cfg(feature = "documents")]
-pub use documents::{DocumentsHandle, WriteBatch};
 pub use error::{SendError, StartError};
 pub use handle::NodeHandle;
 #[cfg(all(feature = "cli", any(feature = "http", feature = "ring")))]
@@ -161,32 +129,29 @@ pub use online::Online;
 pub use outgoing_request::{NodeRef, RequestFuture};
 pub use publisher::Publisher;
 pub use receipt::{Receipt, ReceiptFuture};
-#[cfg(feature = "ring")]
-pub use ring::{Durability, Ring, RingError, RingHandle};
 pub use running::{AsyncEvents, EventStream, Running};
 pub use send_route::MESSAGE_BYTES_MAX;
 pub use send_window::DeliveryStage;
 pub use sender::NodeSender;
 pub use services::{Responder, TypedRequest};
 pub use start::{BoundNode, start_together};
-#[cfg(feature = "stego_service")]
-pub use stego::{Steganography, StegoClient, TaskError, TaskImage, verify_payload};
 
 // The order decides the order of components, of reported mistakes, and of the tables in a configuration file.
 part::parts! {
     log: log_part::LogPart,
     #[cfg(feature = "replicated_log")]
     machines: machines::MachinesPart,
-    documents: builder::DocumentsPart,
+    #[cfg(feature = "documents")]
+    documents: crate::service::documents::api::DocumentsPart,
     #[cfg(feature = "pages")]
     web: pages::WebPart,
     #[cfg(feature = "ring")]
-    ring: ring::RingPart,
+    ring: crate::service::ring::api::RingPart,
     election: builder::ElectionPart,
     #[cfg(feature = "stego_service")]
-    stego: stego::StegoPart,
+    stego: crate::service::stego::api::StegoPart,
     #[cfg(feature = "sharing")]
-    sharing: sharing::DirectoryPart,
+    sharing: crate::service::sharing::api::DirectoryPart,
     overview: overview::OverviewPart,
     full_mesh: full_mesh::FullMeshPart,
 }

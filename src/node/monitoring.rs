@@ -13,21 +13,21 @@ const READY_TIMEOUT: Duration = Duration::from_millis(800);
 
 impl Running {
     /// Container engines check no `certificate`, so the probe must say that clients refuse it.
-    pub(super) fn probes(&self, certificate: Option<ServerCertificate>) -> Arc<Probes> {
+    pub(crate) fn probes(&self, certificate: Option<ServerCertificate>) -> Arc<Probes> {
         let node = self.clone();
         let is_trusted = move || certificate.as_ref().and_then(ServerCertificate::refusal).is_none();
         Probes::new(move || is_trusted() && health::answers_clients(node.handle(), READY_TIMEOUT))
     }
 
     /// Returns `None` if the node has no log.
-    pub(super) fn key_checker(&self) -> Option<Arc<KeyChecker>> {
+    pub(crate) fn key_checker(&self) -> Option<Arc<KeyChecker>> {
         #[cfg(feature = "replicated_log")]
         return health::has_log(self.handle()).then(|| KeyChecker::new(self.clone()));
         #[cfg(not(feature = "replicated_log"))]
         None
     }
 
-    pub(super) fn http_load(&self) -> Arc<LoadMeter> {
+    pub(crate) fn http_load(&self) -> Arc<LoadMeter> {
         self.node.shared.http_load.clone()
     }
 

@@ -1,7 +1,5 @@
 //! Starts and stops the node's web servers: the page, and the REST API that may share the page's port.
 
-#[cfg(feature = "http")]
-use super::builder::Http;
 use super::builder::{Node, Pages, Tls};
 use super::part::{Part, Serve, Tables};
 use super::running::Running;
@@ -10,6 +8,8 @@ use crate::base::error::CallError;
 use crate::base::settings::Wrong;
 use crate::component::WiringFault;
 use crate::protocol::overview::{ClusterHistory, CopiesPage, HistorySpan, NodeGauges, Overview};
+#[cfg(feature = "http")]
+use crate::service::documents::api::Http;
 use crate::web::pages::{ClusterPage, ClusterSource, OwnFigure, PageServer, Site, StateLists, TOKEN_FILE, page_token};
 use crate::web::server::listener::PortRules;
 use crate::web::server::origins::WebOrigin;
@@ -22,14 +22,14 @@ use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
 
 /// The web servers in a node under construction. They are one part because they may share a port.
 #[derive(Default)]
-pub(super) struct WebPart {
+pub(crate) struct WebPart {
     #[cfg(feature = "http")]
-    pub(super) http: Option<Http>,
-    pub(super) pages: Option<Pages>,
-    pub(super) states: StateLists,
-    pub(super) tls: Option<Tls>,
+    pub(crate) http: Option<Http>,
+    pub(crate) pages: Option<Pages>,
+    pub(crate) states: StateLists,
+    pub(crate) tls: Option<Tls>,
     /// The certificate of all ports, once the node has bound them.
-    pub(super) in_use: Arc<OnceLock<ServerCertificate>>,
+    pub(crate) in_use: Arc<OnceLock<ServerCertificate>>,
 }
 
 impl WebPart {
@@ -119,7 +119,7 @@ struct BoundWebServers {
     certificate: Option<ServerCertificate>,
     page: Option<BoundPage>,
     #[cfg(feature = "http")]
-    rest: Option<super::http::BoundHttpServer>,
+    rest: Option<crate::service::documents::api::http_server::BoundHttpServer>,
 }
 
 struct BoundPage {
@@ -267,12 +267,12 @@ impl Running {
         if self.web_servers().is_tls { "https" } else { "http" }
     }
 
-    pub(super) fn web_servers(&self) -> MutexGuard<'_, WebServers> {
+    pub(crate) fn web_servers(&self) -> MutexGuard<'_, WebServers> {
         self.node.serving.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stops accepting requests. Requests in progress get a grace period to finish.
-    pub(super) fn stop_web_servers(&self) {
+    pub(crate) fn stop_web_servers(&self) {
         // The lock is released before the wait for the requests.
         let servers = std::mem::take(&mut *self.web_servers());
         drop(servers);

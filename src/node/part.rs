@@ -21,7 +21,7 @@ use std::path::Path;
 /// A service in a node under construction. The node calls each method on all parts, in the order of `parts!`.
 ///
 /// A node may be composed several times, for example for its plan and for its start. So the methods change nothing.
-pub(super) trait Part {
+pub(crate) trait Part {
     /// Names the part's tables in a configuration file.
     fn tables(_tables: &mut impl Tables)
     where
@@ -79,17 +79,17 @@ pub(super) trait Part {
 }
 
 /// Starts to serve on the ports of [`Part::bind`], once the node runs.
-pub(super) type Serve = Box<dyn FnOnce(&Running) -> std::io::Result<()> + Send + Sync>;
+pub(crate) type Serve = Box<dyn FnOnce(&Running) -> std::io::Result<()> + Send + Sync>;
 
 /// Visits the tables of a configuration file.
-pub(super) trait Tables {
+pub(crate) trait Tables {
     /// `add` is the builder call that takes the settings of the table.
     fn table<S: Section + Default>(&mut self, add: fn(&mut Node, S) -> &mut Node);
 }
 
 /// What will run the components.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub(super) enum Driver {
+pub(crate) enum Driver {
     /// Threads and sockets. The plan describes this composition.
     Threads,
     /// Virtual time. A component that reads the machine's clock would make a run unrepeatable.
@@ -99,7 +99,7 @@ pub(super) enum Driver {
 #[cfg(any(feature = "documents", feature = "ring"))]
 impl Driver {
     /// Returns the wall clock, in milliseconds since 1970. In the simulator, virtual time begins in 1970.
-    pub(super) fn wall_ms(self) -> fn(Time) -> u64 {
+    pub(crate) fn wall_ms(self) -> fn(Time) -> u64 {
         match self {
             Driver::Threads => |_| std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
             Driver::Simulator => |now| now.since(Time::ZERO).as_millis() as u64,
@@ -108,7 +108,7 @@ impl Driver {
 }
 
 /// Collects the components of the parts, and shows the parts what the node's components share.
-pub(super) struct Assembly<'a> {
+pub(crate) struct Assembly<'a> {
     driver: Driver,
     shared: &'a NodeState,
     stats: &'a StatsCollector,
@@ -117,35 +117,35 @@ pub(super) struct Assembly<'a> {
 }
 
 impl<'a> Assembly<'a> {
-    pub(super) fn new(driver: Driver, shared: &'a NodeState, stats: &'a StatsCollector) -> Self {
+    pub(crate) fn new(driver: Driver, shared: &'a NodeState, stats: &'a StatsCollector) -> Self {
         Assembly { driver, shared, stats, services: Vec::new(), last: Vec::new() }
     }
 
-    pub(super) fn driver(&self) -> Driver {
+    pub(crate) fn driver(&self) -> Driver {
         self.driver
     }
 
-    pub(super) fn shared(&self) -> &NodeState {
+    pub(crate) fn shared(&self) -> &NodeState {
         self.shared
     }
 
-    pub(super) fn stats(&self) -> &StatsCollector {
+    pub(crate) fn stats(&self) -> &StatsCollector {
         self.stats
     }
 
     /// Adds a component before the election, the clocks and the user's components.
     #[cfg(feature = "replicated_log")]
-    pub(super) fn add(&mut self, factory: crate::component::Factory, call: &str) {
+    pub(crate) fn add(&mut self, factory: crate::component::Factory, call: &str) {
         self.services.push(RequestedComponent::new(factory, call));
     }
 
     /// Adds a component after all others.
-    pub(super) fn add_last(&mut self, component: RequestedComponent) {
+    pub(crate) fn add_last(&mut self, component: RequestedComponent) {
         self.last.push(component);
     }
 
     /// Returns all components, with `between` in its place.
-    pub(super) fn around(self, between: Vec<RequestedComponent>) -> impl Iterator<Item = RequestedComponent> + use<> {
+    pub(crate) fn around(self, between: Vec<RequestedComponent>) -> impl Iterator<Item = RequestedComponent> + use<> {
         self.services.into_iter().chain(between).chain(self.last)
     }
 }
@@ -155,8 +155,8 @@ macro_rules! parts {
     ($($(#[$gate:meta])* $name:ident: $part:ty,)*) => {
         /// The parts of a node under construction.
         #[derive(Default)]
-        struct Parts {
-            $($(#[$gate])* $name: $part,)*
+        pub(crate) struct Parts {
+            $($(#[$gate])* pub(crate) $name: $part,)*
         }
 
         impl Parts {
@@ -170,7 +170,7 @@ macro_rules! parts {
         }
     };
 }
-pub(super) use parts;
+pub(crate) use parts;
 
 #[cfg(all(test, feature = "sharing"))]
 mod tests {

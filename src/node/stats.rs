@@ -39,7 +39,7 @@ impl StatsScope {
 /// Collects statistics from outside the components. Needs the runtime's handle, which is missing in the simulator
 /// and before the start.
 #[derive(Clone)]
-pub(super) struct StatsCollector {
+pub(crate) struct StatsCollector {
     name: Arc<str>,
     shared: Arc<NodeState>,
     handle: Arc<OnceLock<Handle>>,

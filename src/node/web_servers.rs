@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 /// Dropping this value stops the servers.
 #[derive(Default)]
-pub(super) struct WebServers {
+pub(crate) struct WebServers {
     /// The page with its address, on either of the two servers.
-    pub(super) site: Option<(Arc<Site>, SocketAddr)>,
-    pub(super) is_tls: bool,
-    pub(super) page: Option<PageServer>,
+    pub(crate) site: Option<(Arc<Site>, SocketAddr)>,
+    pub(crate) is_tls: bool,
+    pub(crate) page: Option<PageServer>,
     #[cfg(feature = "http")]
-    pub(super) rest: Option<crate::web::HttpServer>,
+    pub(crate) rest: Option<crate::service::documents::http::HttpServer>,
 }

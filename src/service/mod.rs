@@ -3,6 +3,8 @@
 
 #[cfg(feature = "actors")]
 pub mod actor;
+#[cfg(feature = "cloud")]
+pub mod cloud;
 #[cfg(feature = "documents")]
 pub mod documents;
 #[cfg(not(as_command))]

@@ -12,15 +12,6 @@ pub mod pages;
 pub(crate) mod server;
 pub mod tls;
 
-// The REST API needs the document store. The pages also work without the store.
-#[cfg(feature = "http")]
-mod documents;
-
-#[cfg(feature = "http")]
-pub use documents::{
-    HOLD, HttpClient, HttpOptions, HttpServer, IDEMPOTENCY_KEY, INDEX, Problem, RECEIPT, StoreBackend, StoreFuture,
-    client,
-};
 #[cfg(feature = "pages")]
 pub use server::auth::{BearerToken, TokenError};
 #[cfg(feature = "pages")]

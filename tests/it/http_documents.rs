@@ -1,8 +1,9 @@
 //! The document store behind REST, on one node with its real store.
 
-use nodewright::node::{Http, Node, Running};
-use nodewright::web::client::HttpClientRequest;
-use nodewright::web::{HttpClient, Problem};
+use nodewright::node::{Node, Running};
+use nodewright::service::documents::api::Http;
+use nodewright::service::documents::http::client::HttpClientRequest;
+use nodewright::service::documents::http::{HttpClient, Problem};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};

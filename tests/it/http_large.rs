@@ -2,8 +2,9 @@
 
 use crate::http_documents::Served;
 use nodewright::service::documents::DOCUMENT_BYTES_MAX;
-use nodewright::web::client::HttpClientRequest;
-use nodewright::web::{HttpClient, HttpLimits, HttpOptions, HttpServer};
+use nodewright::service::documents::http::client::HttpClientRequest;
+use nodewright::service::documents::http::{HttpClient, HttpOptions, HttpServer};
+use nodewright::web::HttpLimits;
 use serde_json::json;
 use std::net::TcpListener;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Checks that the requests and responses of a real store match the OpenAPI schemas.
 
 use crate::http_documents::Served;
-use nodewright::web::client::HttpClientRequest;
+use nodewright::service::documents::http::client::HttpClientRequest;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

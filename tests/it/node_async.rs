@@ -73,8 +73,8 @@ fn events_are_a_stream_that_ends_with_the_node() {
 #[cfg(feature = "documents")]
 #[test]
 fn changes_are_a_stream() {
-    use nodewright::node::Documents;
     use nodewright::service::documents::ChangeKind;
+    use nodewright::service::documents::api::Documents;
     let dir = std::env::temp_dir().join(format!("nodewright-async-{}", std::process::id()));
     let node = lone(Node::new("alpha", 0, 1).has_documents(Documents::from(&dir).collections(["people"])));
     let documents = node.0[0].documents().timeout(DEADLINE);

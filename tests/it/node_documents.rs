@@ -2,8 +2,9 @@
 
 use super::node_log_disk::Small;
 use nodewright::error::Effect;
-use nodewright::node::{CollectionEvent, Documents, DocumentsHandle, Node, Running, WriteBatch, start_together};
+use nodewright::node::{Node, Running, start_together};
 use nodewright::protocol::replicated_log::Consistency;
+use nodewright::service::documents::api::{CollectionEvent, Documents, DocumentsHandle, WriteBatch};
 use nodewright::service::documents::query::{Filter, Patch, Sort};
 use nodewright::service::documents::{
     ChangeKind, Document, DocumentChange, Find, FindAndUpdate, IndexSpec, IndexState, StoreError, Write, WriteMany,

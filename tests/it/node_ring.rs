@@ -1,7 +1,8 @@
 //! The ring's file store in a program, without the text protocol.
 
 use crate::wait;
-use nodewright::node::{Node, RingError, Running};
+use nodewright::node::{Node, Running};
+use nodewright::service::ring::api::RingError;
 use nodewright::service::ring::text::reply::ErrorCode;
 use std::path::PathBuf;
 

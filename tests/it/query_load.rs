@@ -7,12 +7,12 @@ use bytes::Bytes;
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::error::{CallError, Effect};
 use nodewright::machine::{self, Applied};
-use nodewright::node::Documents;
 use nodewright::protocol::replicated_log::{
     Allowance, Config, Consistency, LogFigures, LogId, Preparation, Propose, Query, QueryOutcome, ReadFigures,
     ReplicatedLog, StateMachine,
 };
 use nodewright::runtime::{self, Handle, Pending, RuntimeOptions};
+use nodewright::service::documents::api::Documents;
 use nodewright::service::documents::query::{Filter, Patch};
 use nodewright::service::documents::{
     BatchWrite, CountRefusedUploads, Document, DocumentError, RunCommand, RunQuery, StoreCommand, StoreQuery,

@@ -2,7 +2,7 @@
 //! and disconnect, stall or reject requests as configured.
 
 use bytes::Bytes;
-use nodewright::ring_gateway::{Gateway, GatewayLimits, GatewayOptions};
+use nodewright::service::ring::gateway::{Gateway, GatewayLimits, GatewayOptions};
 use nodewright::service::ring::text::{ParsedInput, RequestParser, RingRequest};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -206,7 +206,7 @@ fn the_metrics_of_both_ports_need_the_token() {
     let options = GatewayOptions { nodes: vec![node(Way::Well)], token, ..GatewayOptions::default() };
     let port = || TcpListener::bind("127.0.0.1:0").expect("a port");
     let gateway = Gateway::start(port(), options.clone()).expect("starts");
-    let s3 = nodewright::ring_gateway::s3::S3Front::start(port(), options, Vec::new()).expect("starts");
+    let s3 = nodewright::service::ring::gateway::s3::S3Front::start(port(), options, Vec::new()).expect("starts");
     for address in [gateway.local_addr(), s3.local_addr()] {
         let ask = |header: &str| http_at(address, &["GET /metrics HTTP/1.1", "Host: 127.0.0.1", header]);
         for stranger in [ask("Accept: */*"), ask("Authorization: Bearer another-token-for-tests")] {

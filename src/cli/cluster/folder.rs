@@ -9,11 +9,11 @@ use crate::protocol::own_machines::{self, MachineHost};
 use crate::protocol::replicated_log::{
     self as log, Consistency, GroupFounded, GroupSource, NewGroup, ReadOutcome, StateMachine, Visit,
 };
-use crate::ring_client::Client;
 use crate::runtime::transport::Security;
 use crate::runtime::transport::client::ClientLink;
 use crate::runtime::transport::keys::ClusterSecret;
 use crate::service::ring::chunk_store;
+use crate::service::ring::client::Client;
 use crate::service::ring::old_data::adoption::FIRST_LOG;
 use std::path::Path;
 use std::time::Duration;

@@ -6,8 +6,8 @@ use super::read::{QueryArgs, paths};
 use super::target::StoreArgs;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
+use crate::service::documents::http::client::HttpClientRequest;
 use crate::service::documents::query::{grouping::FIELDS_MAX, path::split_list};
-use crate::web::client::HttpClientRequest;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

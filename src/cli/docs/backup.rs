@@ -19,7 +19,7 @@ use super::target::{StoreArgs, StoreTarget};
 use super::transfer::{HeldLines, LineOutput, document_text, progress};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::web::client::{HttpClientRequest, HttpResponse};
+use crate::service::documents::http::client::{HttpClientRequest, HttpResponse};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

@@ -2,8 +2,8 @@
 
 use crate::base::error::Effect;
 use crate::service::documents::BATCH_BYTES_MAX;
-use crate::web::Problem;
-use crate::web::client::{HttpClient, HttpClientRequest};
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::{HttpClient, HttpClientRequest};
 use serde_json::Value;
 
 /// Space of one write in a log entry besides its document: the names of the collection and of the operation, the
@@ -52,7 +52,9 @@ impl ImportBatch {
         let ImportBatch { body, .. } = std::mem::replace(self, ImportBatch::new(self.writes_max));
         match client.call(HttpClientRequest::new("POST", "/v1/batch").body(body + "]}")) {
             Err(problem) if problem.state != Effect::Done => Err(problem),
-            reply => Ok(reply.ok().and_then(|it| it.headers.get(crate::web::INDEX)?.to_str().ok()?.parse().ok())),
+            reply => Ok(reply
+                .ok()
+                .and_then(|it| it.headers.get(crate::service::documents::http::INDEX)?.to_str().ok()?.parse().ok())),
         }
     }
 }

@@ -6,10 +6,10 @@ use super::spelling::check_paths;
 use super::target::StoreTarget;
 use super::with_batches_hint;
 use crate::cli::CliError;
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::HttpClient;
 use crate::service::documents::query::{Filter, ID, Patch, PatchContext};
 use crate::service::documents::{Document, StoreError, WRITTEN_MAX};
-use crate::web::Problem;
-use crate::web::client::HttpClient;
 use serde_json::{Value, json};
 use std::time::UNIX_EPOCH;
 

@@ -9,8 +9,8 @@ use super::target::{StoreArgs, StoreTarget};
 use super::transfer::{LineOutput, progress};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
+use crate::service::documents::http::Problem;
 use crate::service::documents::query::{self, lean::LeanValue, path::split_list};
-use crate::web::Problem;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -11,11 +11,11 @@ use super::spelling::check_filter;
 use super::target::StoreTarget;
 use crate::base::error::Effect;
 use crate::cli::CliError;
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::HttpClient;
 use crate::service::documents::query::date_forms::may_mean_date;
 use crate::service::documents::query::patch::is_patch_operator;
 use crate::service::documents::query::{Filter, ID, Path};
-use crate::web::Problem;
-use crate::web::client::HttpClient;
 use serde_json::{Map, Value, json};
 
 /// Maximum number of dates in a patch that are checked.

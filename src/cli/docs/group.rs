@@ -6,8 +6,8 @@ use crate::base::error::Effect;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::protocol::replicated_log::IdempotencyKey;
-use crate::web::Problem;
-use crate::web::client::{HttpClientRequest, segment};
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::{HttpClientRequest, segment};
 use serde_json::Value;
 
 /// Show a node and its view of the group

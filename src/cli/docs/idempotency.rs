@@ -3,7 +3,7 @@
 use super::key;
 use crate::base::error::Effect;
 use crate::protocol::replicated_log::{IdempotencyKey, KEYED_TIMEOUT_MAX};
-use crate::web::Problem;
+use crate::service::documents::http::Problem;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 

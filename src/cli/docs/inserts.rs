@@ -5,8 +5,8 @@ use super::failed_after_part;
 use super::routes::of;
 use crate::cli::CliError;
 use crate::service::documents::Document;
-use crate::web::Problem;
-use crate::web::client::{HttpClient, HttpClientRequest};
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::{HttpClient, HttpClientRequest};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

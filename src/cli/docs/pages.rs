@@ -1,7 +1,7 @@
 //! Reads all pages of a query.
 
-use crate::web::Problem;
-use crate::web::client::{HttpClient, HttpClientRequest, segment};
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::{HttpClient, HttpClientRequest, segment};
 use serde_json::{Value, json};
 
 /// A query that may scan the whole collection. All its pages show one state.
@@ -33,7 +33,7 @@ impl Pages {
     pub(super) fn next(&mut self, client: &mut HttpClient) -> Result<Option<Vec<(String, String)>>, Problem> {
         let Some(query) = &mut self.query else { return Ok(None) };
         let request = HttpClientRequest::new("POST", &self.path).json(query).idempotent();
-        let request = if self.is_held { request.header(crate::web::HOLD, "yes") } else { request };
+        let request = if self.is_held { request.header(crate::service::documents::http::HOLD, "yes") } else { request };
         let mut reply = client.call(request.clone());
         // After a broken connection the client has moved on, but only the first node holds the state.
         for _ in 1..client.round() {

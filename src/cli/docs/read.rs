@@ -8,8 +8,8 @@ use super::transfer::document_text;
 use crate::cli::CliError;
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::duration;
+use crate::service::documents::http::client::{HttpClientRequest, segment};
 use crate::service::documents::query::lean::LeanValue;
-use crate::web::client::{HttpClientRequest, segment};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -346,7 +346,8 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliErro
         }
         (reply, _) => Some(target.well(reply)?),
     };
-    let index = now.and_then(|now| now.headers.get(crate::web::INDEX)?.to_str().ok()?.parse().ok());
+    let index =
+        now.and_then(|now| now.headers.get(crate::service::documents::http::INDEX)?.to_str().ok()?.parse().ok());
     // The watch below names an index, so the node takes it for a reconnection, and does not check its spelling.
     if let (Some(name), Some(filter), None) = (&args.collection, &filter, args.after) {
         let checked = check_filter(&mut target.client, name, filter);

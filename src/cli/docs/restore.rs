@@ -17,7 +17,7 @@ use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
 use crate::service::documents::DOCUMENT_BYTES_MAX;
 use crate::service::documents::compact::{JsonFault, compact, outline};
-use crate::web::client::{HttpClientRequest, segment};
+use crate::service::documents::http::client::{HttpClientRequest, segment};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};

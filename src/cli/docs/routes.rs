@@ -1,6 +1,6 @@
 //! The paths of the REST API.
 
-use crate::web::client::segment;
+use crate::service::documents::http::client::segment;
 
 /// Returns the URL path of `collection`, followed by `rest`.
 pub(super) fn of(collection: &str, rest: &str) -> String {

@@ -5,7 +5,7 @@ use crate::cli::http_limits::HttpLimitArgs;
 use crate::cli::origins::OriginArgs;
 use crate::cli::serving::{ReadyMessage, Server, ServerArgs, list, listens, no_documents};
 use crate::cli::terminal::Terminal;
-use crate::node::{Documents, Http};
+use crate::service::documents::api::{Documents, Http};
 use serde_json::json;
 
 /// Run one member of a group, with an HTTP API

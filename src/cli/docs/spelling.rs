@@ -1,9 +1,9 @@
 //! Asks the store to check the spelling in a request, where the request itself would not tell. The store refuses a path
 //! that misses a field such as `PM2.5`, and a date in another form than the stored ones.
 
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::HttpClient;
 use crate::service::documents::query::{Filter, ID, Patch, TERMS_MAX};
-use crate::web::Problem;
-use crate::web::client::HttpClient;
 use serde_json::{Map, Value, json};
 
 /// Checks a filter without running it.

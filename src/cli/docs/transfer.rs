@@ -18,7 +18,7 @@ pub(super) fn progress(total: Option<u64>, what: &'static str, json: bool) -> Pr
     styled_bar(total, template, json).with_prefix(what).with_finish(indicatif::ProgressFinish::AndClear)
 }
 
-/// Returns the JSON text of the document in an element of a page; see [`HttpResponse::page`](crate::web::client::HttpResponse::page).
+/// Returns the JSON text of the document in an element of a page; see [`HttpResponse::page`](crate::service::documents::http::client::HttpResponse::page).
 pub(super) fn document_text(element: &Value) -> &str {
     element["document"].as_str().unwrap_or("null")
 }

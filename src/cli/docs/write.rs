@@ -12,11 +12,11 @@ use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
 use crate::protocol::replicated_log::NumberedKeys;
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::{HttpClientRequest, HttpResponse, new_key, segment};
 use crate::service::documents::query::text::elements;
 use crate::service::documents::query::{check_spelling, path::split_list};
 use crate::service::documents::{Document, DocumentError};
-use crate::web::Problem;
-use crate::web::client::{HttpClientRequest, HttpResponse, new_key, segment};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -8,8 +8,8 @@ use super::routes::of;
 use super::target::StoreArgs;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, UNREPORTED};
+use crate::service::documents::http::client::HttpClientRequest;
 use crate::service::documents::query::lean::LeanValue;
-use crate::web::client::HttpClientRequest;
 use serde_json::{Value, json};
 
 /// Delete the first matching document atomically, and show it

@@ -10,9 +10,9 @@ use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
 use crate::protocol::replicated_log::IdempotencyKey;
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::{HttpClientRequest, new_key};
 use crate::service::documents::next_batch_key;
-use crate::web::Problem;
-use crate::web::client::{HttpClientRequest, new_key};
 use serde_json::{Value, json};
 
 /// The exit status of a rejected request.

@@ -11,7 +11,7 @@ use super::socket::{self, ControlMessage, ControlRequest, Ready};
 use crate::cli::store_folder::await_start;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
-use crate::node::sharing::PeerOptions;
+use crate::service::sharing::api::PeerOptions;
 use crate::service::sharing::records::{PIECE_BYTES, PIECES_MAX, Terms};
 use crate::service::sharing::sealed_file::read_terms;
 use indicatif::ProgressBar;

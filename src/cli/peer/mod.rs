@@ -21,7 +21,7 @@ use super::CliError;
 use super::terminal::Terminal;
 use super::tls::ServerTlsArgs;
 use super::values::duration;
-use crate::node::sharing::PeerOptions;
+use crate::service::sharing::api::PeerOptions;
 use commands::PeerCommand;
 use serde_json::json;
 use std::path::PathBuf;

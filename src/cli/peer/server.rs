@@ -7,7 +7,7 @@ use crate::cli::cloud::how_to_join;
 use crate::cli::serving::stop_requests;
 use crate::cli::store_folder::FolderClaim;
 use crate::cli::terminal::Terminal;
-use crate::node::sharing::{Peer, PeerOptions};
+use crate::service::sharing::api::{Peer, PeerOptions};
 use flume::RecvTimeoutError;
 use serde_json::json;
 use std::io::{self, BufRead, BufReader, Read};

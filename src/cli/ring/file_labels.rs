@@ -1,8 +1,8 @@
 //! The time and the mode of a local file, as labels in the ring. Names and formats are those of rclone.
 
 use super::transfer::local;
-use crate::ring_client::{Client, unchanged};
 use crate::service::ring::catalog::{Description, Labels};
+use crate::service::ring::client::{Client, unchanged};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{FileStat, version};
 use crate::service::ring::text::json::{JsonRequest, description_in};

@@ -8,7 +8,7 @@ use crate::cli::escape::for_spreadsheet;
 use crate::cli::several::Outcomes;
 use crate::cli::terminal::{Colour, Terminal};
 use crate::service::ring::catalog::Barrier;
-use crate::service::ring::client::FolderEntry;
+use crate::service::ring::client_rules::FolderEntry;
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::client_replies::{FileRow, FileStat, version};
 use crate::service::ring::text::reply::{ErrorCode, error_with_code};

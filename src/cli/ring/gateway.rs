@@ -7,8 +7,8 @@ use crate::cli::terminal::Terminal;
 use crate::cli::tls::{ClientTlsArgs, ServerTlsArgs};
 use crate::cli::token::token;
 use crate::cli::values::duration;
-use crate::ring_gateway::{Gateway, GatewayOptions, NodeEncryption, WebOrigin};
 use crate::runtime::stop_signals::on_stop_signal;
+use crate::service::ring::gateway::{Gateway, GatewayOptions, NodeEncryption, WebOrigin};
 use crate::web::BearerToken;
 use crate::web::tls::Endpoint;
 use serde_json::json;
@@ -39,7 +39,7 @@ pub(super) struct Args {
     /// Host names under which S3 clients reach this gateway; BUCKET.NAME then names a bucket
     #[cfg(feature = "s3")]
     #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "s3_listen")]
-    s3_host: Vec<crate::ring_gateway::s3::HostName>,
+    s3_host: Vec<crate::service::ring::gateway::s3::HostName>,
     /// Some nodes of the ring; the gateway discovers the others. Write https://HOST:PORT for TLS with all nodes
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     nodes: Vec<String>,

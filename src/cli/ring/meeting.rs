@@ -2,9 +2,9 @@
 
 use crate::cli::CliError;
 use crate::node::Running;
-use crate::ring_client::Client;
 use crate::service::ring::chunk_store::PACKS;
-use crate::service::ring::client::AGAIN_AFTER;
+use crate::service::ring::client::Client;
+use crate::service::ring::client_rules::AGAIN_AFTER;
 use crate::service::ring::member::Meeting;
 use crate::service::ring::text::RingRequest;
 use std::os::unix::process::CommandExt;

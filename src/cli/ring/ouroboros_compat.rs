@@ -60,7 +60,7 @@ pub(crate) struct SetNetworkArgs {
     /// Web origins that may use the gateway, such as http://localhost:5173
     #[cfg(feature = "http")]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
-    allow_origin: Vec<crate::ring_gateway::WebOrigin>,
+    allow_origin: Vec<crate::service::ring::gateway::WebOrigin>,
     /// Directory for the data and logs of all nodes
     #[arg(long, default_value = "nodes")]
     dir: PathBuf,

@@ -8,7 +8,7 @@ use super::parallel::{self, Done, FolderArgs, Listed, Share};
 use super::target::RingTarget;
 use super::transfer::{download, fetched_json, is_fetched, local};
 use crate::cli::CliError;
-use crate::ring_client::{Client, unchanged};
+use crate::service::ring::client::{Client, unchanged};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::client_replies::FileStat;

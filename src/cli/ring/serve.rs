@@ -7,7 +7,7 @@ use crate::cli::terminal::Terminal;
 use crate::cli::token::token;
 use crate::cli::values::duration;
 use crate::node::Guard;
-use crate::node::Ring;
+use crate::service::ring::api::Ring;
 use crate::service::ring::durability::Durability;
 use serde_json::json;
 use std::path::PathBuf;

@@ -20,7 +20,7 @@ use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::{duration, show};
 use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
-use crate::ring_client::Client;
+use crate::service::ring::client::Client;
 use crate::service::ring::durability::Durability;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::text::{ListRequest, RingRequest};
@@ -102,7 +102,7 @@ pub(super) struct Args {
     /// Web origins that may use the gateway, such as http://localhost:5173
     #[cfg(feature = "http")]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
-    pub(super) allow_origin: Vec<crate::ring_gateway::WebOrigin>,
+    pub(super) allow_origin: Vec<crate::service::ring::gateway::WebOrigin>,
     #[cfg(feature = "s3")]
     #[command(flatten)]
     pub(super) s3: crate::cli::s3::S3Args,
@@ -308,7 +308,7 @@ impl RingProcesses<'_> {
     }
 
     #[cfg(feature = "http")]
-    fn gateway(&self) -> Result<Option<crate::ring_gateway::Gateway>, CliError> {
+    fn gateway(&self) -> Result<Option<crate::service::ring::gateway::Gateway>, CliError> {
         let port = self.args.gateway_port.filter(|_| !self.args.no_gateway);
         let nodes = self.members.iter().map(|member| member.address.to_string()).collect();
         let listen = |port| SocketAddr::from((self.args.host, port)).to_string();

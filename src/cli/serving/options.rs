@@ -173,7 +173,10 @@ impl ServerArgs {
     pub(in crate::cli) fn serve_documents(&self, config: &mut Config) {
         config.flag("--http", "http.listen", self.http.as_ref());
         if config.has_part("http") {
-            config.or_default("pages.listen", config.get("http.listen").unwrap_or(crate::node::Http::default().listen));
+            config.or_default(
+                "pages.listen",
+                config.get("http.listen").unwrap_or(crate::service::documents::api::Http::default().listen),
+            );
         }
     }
 }

@@ -3,9 +3,10 @@
 use super::{files, refused};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::image_file::{heif::Heif, jpeg, note_on_file};
-use crate::node::converters::{Converters, ForeignFormat};
 use crate::service::stego::Error;
+use crate::service::stego::converters::{Converters, ForeignFormat};
+use crate::service::stego::image_file::heif::Heif;
+use crate::service::stego::image_file::{jpeg, note_on_file};
 use std::path::{Path, PathBuf};
 
 /// A file that the library can read.

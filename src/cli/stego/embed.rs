@@ -1,10 +1,10 @@
 //! `nodewright stego embed`.
 
 use super::{EachImage, FormatArg, LimitArgs, covers, earlier_results, files, for_each, refused, session};
+use crate::base::lsb::{Bits, Channels};
 use crate::cli::CliError;
 use crate::cli::output_file::check_output;
 use crate::cli::terminal::Terminal;
-use crate::lsb::{Bits, Channels};
 use crate::service::stego::{
     EmbedOptions, Error, Format, Output, Payload, StegoImage, capacity, embed, embed_over, is_mostly_transparent,
 };

@@ -4,7 +4,7 @@ use crate::cli::CliError;
 use crate::cli::free_name;
 use crate::cli::output_file::{OutputFile, Publish, protect_input, publish, unwritten};
 use crate::cli::terminal::Terminal;
-use crate::node::converters::ForeignFormat;
+use crate::service::stego::converters::ForeignFormat;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Read, Write};

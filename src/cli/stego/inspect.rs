@@ -3,9 +3,9 @@
 use super::embed::{TRANSPARENT, channels};
 use super::page::page;
 use super::{EachImage, FormatArg, LimitArgs, covers, files, for_each, not_found, refused};
+use crate::base::lsb::{Bits, Channels};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::lsb::{Bits, Channels};
 use crate::service::stego::{self, Detection, EmbedOptions, Format};
 use serde_json::json;
 use std::path::PathBuf;

@@ -11,7 +11,7 @@ use crate::cli::serving::folder_access::token_in;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
-use crate::node::{StegoClient, TaskError};
+use crate::service::stego::api::{StegoClient, TaskError};
 use crate::service::stego::service::TaskInput;
 use crate::service::stego::{EmbedOptions, Format, notes_on_cover};
 use bytes::Bytes;
@@ -223,7 +223,7 @@ impl SendPlan<'_> {
         }
     }
 
-    fn keep(&self, number: u64, embedded: crate::node::TaskImage) -> super::send_report::SentRequest {
+    fn keep(&self, number: u64, embedded: crate::service::stego::api::TaskImage) -> super::send_report::SentRequest {
         let place = files::free_name(&self.args.out.join(super::serve::file_name(&self.name, number)));
         match files::write_with(crate::cli::free_name::take_next, &place, &embedded.image) {
             Ok(()) => Ok(embedded),

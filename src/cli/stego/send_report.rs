@@ -1,6 +1,6 @@
 //! Statistics of a client's run.
 
-use crate::node::{TaskError, TaskImage};
+use crate::service::stego::api::{TaskError, TaskImage};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;

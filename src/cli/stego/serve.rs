@@ -7,7 +7,7 @@ use crate::cli::CliError;
 use crate::cli::serving::{ReadyMessage, Server, ServerArgs, listens};
 use crate::cli::terminal::Terminal;
 use crate::node::Guard;
-use crate::node::Steganography;
+use crate::service::stego::api::Steganography;
 use crate::service::stego::service::TaskDone;
 use serde_json::json;
 use std::path::{Path, PathBuf};

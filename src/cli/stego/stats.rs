@@ -7,7 +7,7 @@ use crate::cli::serving::folder_access::token_in;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
-use crate::node::StegoClient;
+use crate::service::stego::api::StegoClient;
 use serde_json::json;
 use std::path::PathBuf;
 

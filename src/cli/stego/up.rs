@@ -8,8 +8,8 @@ use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, check_stopped
 use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
 use crate::cli::token::token;
-use crate::node::StegoClient;
 use crate::runtime::transport::private;
+use crate::service::stego::api::StegoClient;
 use serde_json::json;
 use socket2::Socket;
 use std::io;

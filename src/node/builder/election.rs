@@ -116,7 +116,7 @@ impl Node {
 
 /// The table and the checks of the election. The settings are in the node, because services read them.
 #[derive(Default)]
-pub(in crate::node) struct ElectionPart;
+pub(crate) struct ElectionPart;
 
 impl Part for ElectionPart {
     fn tables(tables: &mut impl Tables) {

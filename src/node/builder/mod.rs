@@ -1,11 +1,8 @@
 //! The builder: calls on `&mut Node`, checked as a whole when the node is planned or started.
 
 mod closures;
-mod documents;
 mod election;
-#[cfg(feature = "http")]
-mod http;
-pub(in crate::node) mod keys;
+pub(crate) mod keys;
 mod limits;
 mod links;
 #[cfg(feature = "pages")]
@@ -14,12 +11,8 @@ mod parts;
 #[cfg(feature = "pages")]
 mod tls;
 
-pub use documents::Documents;
-pub(super) use documents::DocumentsPart;
 pub(super) use election::ElectionPart;
 pub use election::LeaderElection;
-#[cfg(feature = "http")]
-pub use http::Http;
 #[cfg(feature = "pages")]
 pub use pages::Pages;
 #[cfg(feature = "pages")]
@@ -70,48 +63,48 @@ use std::sync::{Arc, OnceLock};
 /// # Ok::<(), nodewright::StartError>(())
 /// ```
 pub struct Node {
-    pub(in crate::node) name: String,
-    pub(in crate::node) id: Option<NodeId>,
-    pub(in crate::node) port: u16,
-    pub(in crate::node) most_peers: usize,
-    pub(in crate::node) listen: Option<String>,
-    pub(in crate::node) advertise: Option<String>,
-    pub(in crate::node) secret: Option<Secret>,
-    pub(in crate::node) key_file: Option<PathBuf>,
-    pub(in crate::node) allowed_keys: Option<BTreeSet<PublicKey>>,
-    pub(in crate::node) pinned_keys: Vec<(String, PublicKey)>,
-    pub(in crate::node) insecure: bool,
-    pub(in crate::node) plain_http: bool,
-    pub(in crate::node) guard: Guard,
-    pub(in crate::node) own_token: Option<OwnToken>,
-    pub(in crate::node) peers: Vec<PeerAddr>,
-    pub(in crate::node) joins: Vec<PeerAddr>,
-    pub(in crate::node) dir: Option<PathBuf>,
-    pub(in crate::node) dir_unchanged: bool,
-    pub(in crate::node) trace: Option<PathBuf>,
-    pub(in crate::node) detectors: Vec<(failure_detector::Config, String)>,
-    pub(in crate::node) assume_synchrony: bool,
-    pub(in crate::node) deliveries: Vec<(Delivery, String)>,
+    pub(crate) name: String,
+    pub(crate) id: Option<NodeId>,
+    pub(crate) port: u16,
+    pub(crate) most_peers: usize,
+    pub(crate) listen: Option<String>,
+    pub(crate) advertise: Option<String>,
+    pub(crate) secret: Option<Secret>,
+    pub(crate) key_file: Option<PathBuf>,
+    pub(crate) allowed_keys: Option<BTreeSet<PublicKey>>,
+    pub(crate) pinned_keys: Vec<(String, PublicKey)>,
+    pub(crate) insecure: bool,
+    pub(crate) plain_http: bool,
+    pub(crate) guard: Guard,
+    pub(crate) own_token: Option<OwnToken>,
+    pub(crate) peers: Vec<PeerAddr>,
+    pub(crate) joins: Vec<PeerAddr>,
+    pub(crate) dir: Option<PathBuf>,
+    pub(crate) dir_unchanged: bool,
+    pub(crate) trace: Option<PathBuf>,
+    pub(crate) detectors: Vec<(failure_detector::Config, String)>,
+    pub(crate) assume_synchrony: bool,
+    pub(crate) deliveries: Vec<(Delivery, String)>,
     /// The builder call that requested total order.
-    pub(in crate::node) total: Option<String>,
+    pub(crate) total: Option<String>,
     /// The services, each with its settings.
-    pub(in crate::node) parts: Parts,
-    pub(in crate::node) election: Option<(LeaderElection, String)>,
-    pub(in crate::node) lamport_clock: bool,
-    pub(in crate::node) vector_clock: bool,
-    pub(in crate::node) own: Vec<RequestedComponent>,
-    pub(in crate::node) callbacks: Callbacks,
-    pub(in crate::node) sender: NodeSender,
-    pub(in crate::node) later: LaterRunning,
-    pub(in crate::node) binding: HandleBinding,
-    pub(in crate::node) handlers: Handlers,
-    pub(in crate::node) before_leave: Vec<LeaveStep>,
-    pub(in crate::node) limits: Limits,
+    pub(crate) parts: Parts,
+    pub(crate) election: Option<(LeaderElection, String)>,
+    pub(crate) lamport_clock: bool,
+    pub(crate) vector_clock: bool,
+    pub(crate) own: Vec<RequestedComponent>,
+    pub(crate) callbacks: Callbacks,
+    pub(crate) sender: NodeSender,
+    pub(crate) later: LaterRunning,
+    pub(crate) binding: HandleBinding,
+    pub(crate) handlers: Handlers,
+    pub(crate) before_leave: Vec<LeaveStep>,
+    pub(crate) limits: Limits,
     /// Where clients reach the node's services, as soon as its port is known.
-    pub(in crate::node) reached_at: Arc<OnceLock<String>>,
+    pub(crate) reached_at: Arc<OnceLock<String>>,
     /// Number of nodes in `start_together`. The plan is made before their addresses are known.
-    pub(in crate::node) started_together: usize,
-    pub(in crate::node) faults: Vec<WiringFault>,
+    pub(crate) started_together: usize,
+    pub(crate) faults: Vec<WiringFault>,
 }
 
 /// When a node demands credentials. [`Node::insecure`] overrides this.
@@ -128,15 +121,15 @@ pub(crate) enum Guard {
 }
 
 /// The token of all services whose settings name none.
-pub(in crate::node) struct OwnToken {
-    pub(in crate::node) text: String,
+pub(crate) struct OwnToken {
+    pub(crate) text: String,
     /// The file to write when the node starts, if the token is new.
-    pub(in crate::node) new_file: Option<PathBuf>,
+    pub(crate) new_file: Option<PathBuf>,
 }
 
 /// Where the cluster secret comes from.
 #[derive(Clone)]
-pub(in crate::node) enum Secret {
+pub(crate) enum Secret {
     File(PathBuf),
     Given(ClusterSecret),
     /// Made by this process for its own nodes. Neither the secret nor the node's key is stored.
@@ -214,7 +207,7 @@ impl Node {
     }
 
     /// Records an invalid value, to be reported when the node is planned or started.
-    pub(in crate::node) fn bad(&mut self, call: impl Into<String>, problem: impl Display, fix: impl Into<String>) {
+    pub(crate) fn bad(&mut self, call: impl Into<String>, problem: impl Display, fix: impl Into<String>) {
         let (call, problem, fix) = (call.into(), problem.to_string(), fix.into());
         self.faults.push(WiringFault::BadValue { call, problem, fix });
     }
@@ -252,11 +245,11 @@ impl Node {
     }
 
     /// Returns the deliveries that were requested explicitly.
-    pub(in crate::node) fn asked_deliveries(&self) -> Vec<Delivery> {
+    pub(crate) fn asked_deliveries(&self) -> Vec<Delivery> {
         self.deliveries.iter().map(|(delivery, _)| *delivery).collect()
     }
 
-    pub(in crate::node) fn app_manifest(&self) -> Manifest {
+    pub(crate) fn app_manifest(&self) -> Manifest {
         self.callbacks.manifest(&self.asked_deliveries())
     }
 }

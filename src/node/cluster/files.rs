@@ -1,11 +1,11 @@
 //! The ring's share in a change of members, a backup and a recovery.
 
-use super::super::ring::{RingError, checked};
 use super::super::running::Running;
 use super::messages::{FileAnswer, FileRequest, LOCAL_TIMEOUT, OwnCopies, RingNode, encoded};
 use crate::base::error::CallError;
 use crate::base::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
+use crate::service::ring::api::{RingError, checked};
 use crate::service::ring::catalog::{self, Answer, Command, Query};
 use crate::service::ring::ids::PushId;
 use crate::service::ring::member::{self, CheckOwnCopies, MarkNode, MemberStatus, ReadMemberStatus};
@@ -21,7 +21,7 @@ const RANGE_BYTES: u64 = 4 << 20;
 /// Pause between two looks at something that the ring does by itself.
 const PAUSE: Duration = Duration::from_millis(100);
 
-pub(in crate::node) fn has_files(node: &Running) -> bool {
+pub(crate) fn has_files(node: &Running) -> bool {
     node.requires(member::NAME).is_ok()
 }
 

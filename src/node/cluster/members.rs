@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// A removal checks after this time whether it is still possible, because other members may have left.
-pub(in crate::node) const REMOVAL_STEP: Duration = Duration::from_secs(2);
+pub(crate) const REMOVAL_STEP: Duration = Duration::from_secs(2);
 
 /// A member of a cluster, as one node sees it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -136,7 +136,7 @@ impl Running {
     }
 
     /// Like [`Running::remove_member`], but takes each step only if the removal `is_wanted`.
-    pub(in crate::node) fn remove_member_while(
+    pub(crate) fn remove_member_while(
         &self,
         node: &str,
         timeout: Duration,

@@ -20,4 +20,4 @@ pub use members::{ClusterMember, Removal, named};
 #[cfg(not(feature = "ring"))]
 use no_files as files;
 #[cfg(feature = "http")]
-pub(super) use {files::has_files, members::REMOVAL_STEP};
+pub(crate) use {files::has_files, members::REMOVAL_STEP};

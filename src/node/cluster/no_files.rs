@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[cfg(feature = "http")]
-pub(in crate::node) fn has_files(_: &Running) -> bool {
+pub(crate) fn has_files(_: &Running) -> bool {
     false
 }
 

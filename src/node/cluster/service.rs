@@ -21,7 +21,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Node {
     /// Adds the service that every node with a log has.
-    pub(in crate::node) fn has_cluster_service(&mut self) {
+    pub(crate) fn has_cluster_service(&mut self) {
         let (node, images) = (self.later.clone(), Images::default());
         let handler = move |request: &Request| {
             let node = node.get().ok_or((Effect::NotDone, "the node is starting".into()))?;

@@ -114,7 +114,7 @@ fn descriptor_shortage() -> Option<Shortage> {
 }
 
 /// Returns the machine's load average of one minute.
-pub(in crate::node) fn load_average() -> Option<f64> {
+pub(crate) fn load_average() -> Option<f64> {
     number_after("/proc/loadavg", "")
 }
 

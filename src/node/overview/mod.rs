@@ -1,7 +1,7 @@
 //! The overview: the call that adds it to a node, and the calls that read it.
 
 pub(super) mod health;
-pub(super) mod host;
+pub(crate) mod host;
 pub mod sources;
 
 use super::part::{Assembly, Driver, Part};
@@ -39,7 +39,7 @@ impl Node {
 
 /// The overview in a node under construction.
 #[derive(Default)]
-pub(super) struct OverviewPart {
+pub(crate) struct OverviewPart {
     is_added: bool,
 }
 

@@ -78,7 +78,7 @@ struct Versions {
 
 /// The handlers by the hash of their request's name. Clones share the handlers.
 #[derive(Clone, Default)]
-pub(in crate::node) struct Handlers {
+pub(crate) struct Handlers {
     /// Written by the builder, and at the node's end. Never locked while a handler runs.
     by_kind: Arc<RwLock<BTreeMap<Kind, Versions>>>,
 }
@@ -146,7 +146,7 @@ impl Handlers {
     }
 
     /// Adds a named service whose errors state their effect.
-    pub(in crate::node) fn on_built_in_service(
+    pub(crate) fn on_built_in_service(
         &mut self,
         name: &str,
         handle: impl Fn(&Request) -> Result<Vec<u8>, (Effect, String)> + Send + Sync + 'static,
@@ -155,7 +155,7 @@ impl Handlers {
     }
 
     /// As [`Handlers::on_built_in_service`], for a service that gives up when its requester has gone.
-    pub(in crate::node) fn on_abandonable_service(
+    pub(crate) fn on_abandonable_service(
         &mut self,
         name: &str,
         handle: impl Fn(&Request, &Waiter) -> Result<Vec<u8>, (Effect, String)> + Send + Sync + 'static,

@@ -74,6 +74,7 @@
 //! | `store` `snapshot` `limits` `work` | the state machine, its snapshots, its limits |
 //! | `calls` `component` `replies` `named` | the calls of a node, and the leader's maintenance work |
 
+pub mod api;
 mod by_filter;
 mod calls;
 mod change_log;
@@ -89,6 +90,8 @@ mod encoding;
 mod entry;
 mod error;
 mod filtered_write;
+#[cfg(feature = "http")]
+pub mod http;
 mod index;
 mod index_scan;
 pub(crate) mod json;

@@ -71,13 +71,17 @@
 //! | what all clients decide alike: the end of a reply, its effect, where a download continues | [`client`] |
 //! | the component that runs the ring on a node | [`member`] |
 
+pub mod api;
 pub mod catalog;
 pub mod chunk_store;
 pub mod client;
+pub mod client_rules;
 mod decode;
 pub mod durability;
 #[cfg(feature = "lab")]
 pub mod fuzzing;
+#[cfg(feature = "http")]
+pub mod gateway;
 pub mod hashing;
 pub mod ids;
 pub mod member;

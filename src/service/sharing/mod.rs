@@ -24,6 +24,7 @@
 //! | `directory` | the component on the cluster's nodes |
 //! | `peer` | the component on a person's machine |
 
+pub mod api;
 pub mod channel;
 pub mod directory;
 pub mod error;
@@ -31,6 +32,8 @@ pub mod identity;
 pub mod invitation;
 mod listener;
 pub mod metadata;
+#[cfg(feature = "pages")]
+pub(crate) mod pages;
 pub mod peer;
 pub mod records;
 pub mod sealed_file;

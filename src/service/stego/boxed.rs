@@ -12,7 +12,7 @@
 use super::payload::PayloadPart;
 use super::source::Source;
 use super::{BitWriter, Error};
-use crate::lsb::{self, Bits, Channels};
+use crate::base::lsb::{self, Bits, Channels};
 
 const MAGIC: [u8; 4] = *b"NwBx";
 const VERSION: u8 = 1;

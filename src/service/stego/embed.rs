@@ -3,7 +3,7 @@
 use super::payload::{EncodedPayload, PayloadPart, set_of};
 use super::source::CarrierView;
 use super::{Cover, Error, Format, ImageLimits, Output, PasswordSession, Payload, RandomSource, boxed, raw, sealed};
-use crate::lsb::{self, Bits, Channels, match_bits};
+use crate::base::lsb::{self, Bits, Channels, match_bits};
 
 /// Options for embedding.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]

@@ -38,7 +38,10 @@
 //!
 //! Sources: see `lsb` for the embedding method. Argon2id is RFC 9106, and HKDF is RFC 5869.
 
+#[cfg(feature = "stego_service")]
+pub mod api;
 mod boxed;
+pub(crate) mod converters;
 mod cover;
 mod detect;
 mod embed;
@@ -46,6 +49,7 @@ mod error;
 mod extract;
 #[cfg(feature = "lab")]
 pub mod fuzzing;
+pub(crate) mod image_file;
 #[cfg(feature = "stego_service")]
 mod memory;
 mod payload;
@@ -84,7 +88,7 @@ pub use session::{Cost, PasswordSession};
 pub type RandomSource<'a> = &'a mut dyn FnMut(&mut [u8]);
 
 /// Writes bytes into the low bits of carriers: by replacement or by matching.
-type BitWriter<'a> = &'a mut dyn FnMut(&mut [u8], &[u8], crate::lsb::Bits);
+type BitWriter<'a> = &'a mut dyn FnMut(&mut [u8], &[u8], crate::base::lsb::Bits);
 
 /// The format of a payload in an image.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, serde::Serialize)]

@@ -3,7 +3,7 @@
 
 use super::Error;
 use super::source::Source;
-use crate::lsb::{self, Bits};
+use crate::base::lsb::{self, Bits};
 
 pub(super) const LENGTH_BYTES: usize = 4;
 

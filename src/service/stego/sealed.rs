@@ -21,7 +21,7 @@ use super::positions::Positions;
 use super::session::{ImageKeys, OPENING_BYTES, PasswordSession};
 use super::source::Source;
 use super::{BitWriter, Error, RandomSource};
-use crate::lsb::{self, Bits, read_bits};
+use crate::base::lsb::{self, Bits, read_bits};
 use chacha20poly1305::aead::{Aead, Payload as Sealing};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305};
 

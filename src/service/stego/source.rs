@@ -2,7 +2,7 @@
 
 use super::cover::{CoverFormat, PngRows, to_rgb8};
 use super::{Cover, Error, ImageLimits};
-use crate::lsb::Layout;
+use crate::base::lsb::Layout;
 
 /// Selects the samples that serve as carriers.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

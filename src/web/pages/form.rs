@@ -33,7 +33,7 @@ impl Fields {
 
     /// Returns the names of all fields.
     #[cfg(feature = "sharing")]
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.fields.iter().map(|(name, _)| name.as_str()).filter(|name| !name.is_empty())
     }
 

@@ -19,12 +19,10 @@ mod gate;
 mod live;
 mod markup;
 mod page;
-#[cfg(feature = "sharing")]
-pub(crate) mod pictures;
 mod site;
 #[cfg(test)]
 mod tests;
-mod token;
+pub(crate) mod token;
 
 #[cfg(all(feature = "ring", feature = "http"))]
 pub(crate) use cluster::METRICS_TYPE;

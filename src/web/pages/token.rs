@@ -36,7 +36,7 @@ fn create(file: &Path) -> io::Result<()> {
 }
 
 /// Returns 128 random bits as hexadecimal digits.
-pub(super) fn random_text() -> io::Result<String> {
+pub(crate) fn random_text() -> io::Result<String> {
     let mut bytes = [0; 16];
     let filled = DefaultResolver.resolve_rng().and_then(|mut source| source.try_fill_bytes(&mut bytes).ok());
     filled.ok_or_else(|| io::Error::other("the system gives no random numbers"))?;

@@ -2,8 +2,8 @@
 
 use super::{Folder, PATIENCE, cover};
 use crate::process::Port;
-use nodewright::node::verify_payload;
 use nodewright::service::stego::Format;
+use nodewright::service::stego::api::verify_payload;
 use nodewright::stego::Steganography;
 use serde_json::Value;
 use std::path::Path;

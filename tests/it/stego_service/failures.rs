@@ -6,8 +6,8 @@
 
 use super::{Folder, PATIENCE, work};
 use crate::wait;
-use nodewright::node::{StegoClient, verify_payload};
 use nodewright::service::stego::Format;
+use nodewright::service::stego::api::{StegoClient, verify_payload};
 use nodewright::service::stego::service::{OwnerKey, TaskId, TaskReply, TaskRequest};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;

@@ -8,8 +8,9 @@ mod slow_clients;
 
 use crate::process::Port;
 use nodewright::id::NodeId;
-use nodewright::node::{LeaderElection, Node, Running, StegoClient};
+use nodewright::node::{LeaderElection, Node, Running};
 use nodewright::protocol::election::RankBy;
+use nodewright::service::stego::api::StegoClient;
 use nodewright::service::stego::service::{StegoStats, TaskInput, TaskReply, TaskRequest};
 use nodewright::service::stego::{Cover, Format, Output};
 use nodewright::stego::Steganography;

@@ -1,7 +1,8 @@
 //! Clients that speak the wrong protocol, or stall in the handshake.
 
 use super::*;
-use nodewright::web::{HttpLimits, HttpOptions, HttpServer};
+use nodewright::service::documents::http::{HttpOptions, HttpServer};
+use nodewright::web::HttpLimits;
 use std::sync::Arc;
 
 #[test]

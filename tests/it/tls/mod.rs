@@ -9,7 +9,7 @@ mod nginx;
 use crate::cli_docs::Directory;
 use crate::wait::eventually;
 use nodewright::documents::{HttpClient, TrustedRoots};
-use nodewright::ring_gateway::{Gateway, GatewayOptions};
+use nodewright::service::ring::gateway::{Gateway, GatewayOptions};
 use nodewright::web::tls::ServerCertificate;
 use nodewright::{Node, Running, Tls};
 use nodewright_lab::certificates::{Authority, CertificateFiles};

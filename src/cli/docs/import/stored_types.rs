@@ -3,10 +3,10 @@
 use super::table::Table;
 use crate::cli::docs::differences::shortened;
 use crate::cli::docs::pages::Pages;
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::HttpClient;
 use crate::service::documents::query::lean::LeanValue;
 use crate::service::documents::query::{Filter, TERMS_MAX};
-use crate::web::Problem;
-use crate::web::client::HttpClient;
 use serde_json::json;
 
 /// Adds a note for each column whose field has another type in a stored document.

@@ -1,7 +1,7 @@
 //! BMP has no metadata. Only the bytes behind the pixels and the colour profile are removed.
 
 use super::{FileFault, Reader};
-use crate::image_file::bmp::place_of_profile;
+use crate::service::stego::image_file::bmp::place_of_profile;
 
 const FILE_HEADER_BYTES: u64 = 14;
 /// The length of the oldest header.

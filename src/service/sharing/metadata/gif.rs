@@ -1,7 +1,7 @@
 //! The parts of a GIF file that stay.
 
 use super::FileFault;
-use crate::image_file::gif::{END_MARK, EXTENSION, FRAME_CONTROL, walk};
+use crate::service::stego::image_file::gif::{END_MARK, EXTENSION, FRAME_CONTROL, walk};
 
 /// The label of an extension.
 const APPLICATION: u8 = 0xff;

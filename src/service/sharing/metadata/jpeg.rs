@@ -1,8 +1,10 @@
 //! The segments of a JPEG file that stay.
 
 use super::{Exif, FileFault};
-use crate::image_file::jpeg::{END_MARK, EXIF_MARK, PROFILE_MARK, START_MARK, Segment, walk, write_profile};
-use crate::image_file::profiles;
+use crate::service::stego::image_file::jpeg::{
+    END_MARK, EXIF_MARK, PROFILE_MARK, START_MARK, Segment, walk, write_profile,
+};
+use crate::service::stego::image_file::profiles;
 
 /// The length of a JFIF header without the size of its thumbnail.
 const JFIF_BYTES: usize = 12;

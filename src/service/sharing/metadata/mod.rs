@@ -15,7 +15,7 @@ mod tests;
 mod tiff;
 mod webp;
 
-use crate::image_file::{FileFault, Reader, orientation};
+use crate::service::stego::image_file::{FileFault, Reader, orientation};
 use image::ImageFormat;
 
 /// An image file without metadata.

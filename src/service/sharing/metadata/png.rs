@@ -1,7 +1,7 @@
 //! The chunks of a PNG file that stay.
 
 use super::{Exif, FileFault};
-use crate::image_file::png::{Chunk, END_MARK, START_MARK, chunk, walk};
+use crate::service::stego::image_file::png::{Chunk, END_MARK, START_MARK, chunk, walk};
 use flate2::read::ZlibDecoder;
 use std::io::Read;
 

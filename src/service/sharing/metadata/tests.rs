@@ -1,7 +1,8 @@
 use super::fuzzing::metadata;
 use super::*;
-use crate::image_file::jpeg::{EXIF_MARK, Segment, write_profile};
-use crate::image_file::{png::chunk, webp};
+use crate::service::stego::image_file::jpeg::{EXIF_MARK, Segment, write_profile};
+use crate::service::stego::image_file::png::chunk;
+use crate::service::stego::image_file::webp;
 use crate::service::stego::{Cover, ImageLimits, Output};
 use image::metadata::Orientation;
 use image::{DynamicImage, ImageDecoder, ImageReader};
@@ -208,7 +209,8 @@ fn a_photo_in_adobe_rgb_gets_the_profile_that_its_exif_block_implies() {
 
 #[test]
 fn an_orientation_that_browsers_ignore_gets_a_note() {
-    let is_noted = |file: Vec<u8>| crate::image_file::note_on_file(&file).is_some_and(|it| it.contains("turned"));
+    let is_noted =
+        |file: Vec<u8>| crate::service::stego::image_file::note_on_file(&file).is_some_and(|it| it.contains("turned"));
     let notes = |exif: Option<&[u8]>, turn: u8| {
         with_blocks(exif, format!("<a tiff:Orientation='{turn}'/>").as_bytes()).map(is_noted)
     };

@@ -1,7 +1,7 @@
 //! TIFF 6.0: directories of tagged values, which point to each other and to the pixels. The copy has one directory.
 
 use super::{FileFault, Reader};
-use crate::image_file::tiff::ByteOrder;
+use crate::service::stego::image_file::tiff::ByteOrder;
 use std::collections::BTreeMap;
 
 /// Size, samples, compression, palette, resolution, tiles, JPEG tables, colour space, and orientation (274).

@@ -1,7 +1,7 @@
 //! The chunks of a WebP file that stay.
 
 use super::{Exif, FileFault, Reader};
-use crate::image_file::webp::{FRAME_HEADER_BYTES, chunk, next_chunk};
+use crate::service::stego::image_file::webp::{FRAME_HEADER_BYTES, chunk, next_chunk};
 
 /// Flags in the first byte of the chunk `VP8X`.
 const HAS_EXIF: u8 = 0x08;

@@ -12,8 +12,8 @@ pub(super) use self::png::PngRows;
 pub use colour::ColourChunks;
 
 use super::Error;
-use crate::image_file::{self, FileFault};
-use crate::lsb::Layout;
+use super::image_file::{self, FileFault};
+use crate::base::lsb::Layout;
 use std::borrow::Cow;
 
 /// Size limits for images. The header is checked before memory for the pixels is allocated.

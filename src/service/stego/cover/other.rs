@@ -1,9 +1,9 @@
 //! JPEG, WebP, BMP, GIF and TIFF, by the `image` crate.
 
 use super::{ColourChunks, Cover, CoverFormat, ImageLimits, rare};
-use crate::image_file::{bmp, jpeg, orientation, profiles, tiff_samples};
-use crate::lsb::Layout;
+use crate::base::lsb::Layout;
 use crate::service::stego::Error;
+use crate::service::stego::image_file::{bmp, jpeg, orientation, profiles, tiff_samples};
 use image::codecs::gif::GifDecoder;
 use image::codecs::tiff::TiffDecoder;
 use image::codecs::webp::{WebPDecoder, WebPEncoder};
@@ -180,14 +180,15 @@ mod tests {
     fn a_predictor_counts_only_with_a_compression_that_has_one() {
         let samples = [10, 20, 30, 99, 1, 2, 3, 50];
         assert_eq!([1, 32773].map(|compression| tiff_row(&samples, 1, [compression, 2], 2)), [samples; 2]);
-        let is_noted = |packing| crate::image_file::note_on_file(&tiff_file(&samples, 1, packing, 2)).is_some();
+        let is_noted =
+            |packing| crate::service::stego::image_file::note_on_file(&tiff_file(&samples, 1, packing, 2)).is_some();
         assert_eq!([[32773, 2], [32773, 1], [8, 2]].map(is_noted), [true, false, false]);
     }
 
     #[test]
     fn a_tiff_with_half_of_its_jpeg_data_is_refused() {
         let mut file = tiff_file(&[0; 8], 1, [7, 1], 2);
-        let length = crate::image_file::tiff::entry(&file, 279).unwrap();
+        let length = crate::service::stego::image_file::tiff::entry(&file, 279).unwrap();
         file[length][9] = 9;
         let refusal =
             rare::pixels(&file, Layout { colours: 3, alpha: true, sample_bytes: 1 }, 2, &ImageLimits::default());

@@ -1,9 +1,9 @@
 //! PNG, by the `png` crate directly: limits, rows, colour chunks, presets.
 
 use super::{ColourChunks, Cover, ImageLimits, Output};
-use crate::image_file::orientation;
-use crate::lsb::Layout;
+use crate::base::lsb::Layout;
 use crate::service::stego::Error;
+use crate::service::stego::image_file::orientation;
 use png::{BitDepth, ColorType, DecodingError, Transformations};
 use std::borrow::Cow;
 use std::io::Cursor;

@@ -1,10 +1,10 @@
 //! Valid JPEG and TIFF files of which the general decoder makes wrong pixels, without an error.
 
 use super::ImageLimits;
-use crate::image_file::jpeg::{self, Samples};
-use crate::image_file::{tiff_samples, with_end_mark};
-use crate::lsb::Layout;
+use crate::base::lsb::Layout;
 use crate::service::stego::Error;
+use crate::service::stego::image_file::jpeg::{self, Samples};
+use crate::service::stego::image_file::{tiff_samples, with_end_mark};
 use std::borrow::Cow;
 use std::io::Cursor;
 use tiff::decoder::{Decoder, Limits};

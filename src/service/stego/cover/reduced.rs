@@ -2,9 +2,9 @@
 
 use super::png::{self, PngRows};
 use super::{ColourChunks, Cover, CoverFormat, ImageLimits, orient, other, rare, to_rgb8};
-use crate::image_file::{jpeg, orientation, profiles, with_end_mark};
-use crate::lsb::Layout;
+use crate::base::lsb::Layout;
 use crate::service::stego::Error;
+use crate::service::stego::image_file::{jpeg, orientation, profiles, with_end_mark};
 use jpeg_decoder::{CodingProcess, PixelFormat};
 
 /// A JPEG file with more pixels is decoded at a fraction of its size.

@@ -186,7 +186,7 @@ fn a_wrong_password_and_damage_are_one_error() {
 fn a_key_that_would_cost_too_much_is_not_derived() {
     let mut image = Cover::read(&rgb(40, 40), &ImageLimits::default(), false).expect("an image");
     for (memory, passes) in [(255, 0), (249, 240), (0, 255), (0, 248)] {
-        crate::lsb::embed(&mut image.pixels[256..], &[memory, passes], Bits::ONE);
+        crate::base::lsb::embed(&mut image.pixels[256..], &[memory, passes], Bits::ONE);
         let file = image.write(Output::Fast).expect("is written");
         assert_eq!(extract(&file, &ExtractOptions::default(), Some(&mut session())), Err(Error::Sealed));
     }
@@ -236,11 +236,11 @@ fn a_header_of_a_newer_version_is_not_called_damaged() {
     let hidden = embed(&rgb(24, 20), &text("hi"), &EmbedOptions::default(), None, &mut random(1)).expect("fits");
     let mut image = Cover::read(&hidden.image, &ImageLimits::default(), false).expect("an image");
     let mut header = [0; 36];
-    crate::lsb::extract(&image.pixels[..288], &mut header, crate::lsb::Bits::ONE);
+    crate::base::lsb::extract(&image.pixels[..288], &mut header, crate::base::lsb::Bits::ONE);
     header[4] += 1;
     let crc = crc32c::crc32c(&header[..32]);
     header[32..].copy_from_slice(&crc.to_be_bytes());
-    crate::lsb::embed(&mut image.pixels[..288], &header, crate::lsb::Bits::ONE);
+    crate::base::lsb::embed(&mut image.pixels[..288], &header, crate::base::lsb::Bits::ONE);
     let file = image.write(Output::Store).expect("is written");
     assert_eq!(Pair::new(EmbedOptions::default()).extract(&file).err(), Some(Error::Newer));
 }

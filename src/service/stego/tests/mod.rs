@@ -7,7 +7,7 @@ mod round_trip;
 
 use super::report::carriers;
 use super::*;
-use crate::lsb::{Bits, Channels, Layout};
+use crate::base::lsb::{Bits, Channels, Layout};
 
 pub(super) fn noise(seed: u64, length: usize) -> Vec<u8> {
     let mut rng = fastrand::Rng::with_seed(seed);

@@ -8,7 +8,7 @@ use super::{Bench, bytes};
 use nodewright::cli::docs::up::DocsCluster as Processes;
 use nodewright::cli::terminal::Terminal;
 use nodewright::runtime::transport::keys::ClusterSecret;
-use nodewright::web::HttpClient;
+use nodewright::service::documents::http::HttpClient;
 use serde_json::json;
 use std::cell::RefCell;
 use std::ffi::OsString;

@@ -11,7 +11,7 @@ use super::stego::{PAYLOAD_BYTES, cover, thread_time};
 use bytes::Bytes;
 use nodewright::cli::stego::up::{PollInterval, StegoCluster};
 use nodewright::cli::terminal::Terminal;
-use nodewright::node::StegoClient;
+use nodewright::service::stego::api::StegoClient;
 use nodewright::service::stego::service::{OwnerKey, TaskId, TaskInput, TaskReply, TaskRequest};
 use nodewright::service::stego::{EmbedOptions, Format, Payload, embed};
 use serde_json::json;

@@ -39,7 +39,7 @@ pub const BODIES: &[(&str, FuzzTarget)] = &[
     ("metadata", nodewright::service::sharing::metadata::fuzzing::metadata),
     ("stego", nodewright::service::stego::fuzzing::hidden),
     ("ring", ring),
-    ("s3", nodewright::ring_gateway::s3::fuzzing::request),
+    ("s3", nodewright::service::ring::gateway::s3::fuzzing::request),
     ("simulation", simulation::simulation),
 ];
 

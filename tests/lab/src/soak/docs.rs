@@ -9,7 +9,7 @@ use nodewright::cli::CliError;
 use nodewright::cli::docs::up::DocsCluster;
 use nodewright::cli::terminal::{Colour, Terminal};
 use nodewright::error::Effect;
-use nodewright::web::{HttpClient, Problem};
+use nodewright::service::documents::http::{HttpClient, Problem};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

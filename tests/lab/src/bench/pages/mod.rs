@@ -116,9 +116,7 @@ fn compared(figure: &str, unit: &'static str, [value, roofline]: [f64; 2], runs:
 fn assets(show: Show<'_>) -> io::Result<()> {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src");
     for (figure, filter, target) in [("assets", "cat", 60.0), ("assets gzip", "gzip -9", 20.0)] {
-        let script = format!(
-            "cat web/assets/*.svg web/assets/*.css sim/diagram/*.css web/assets/*.js sim/diagram/*.js | {filter}"
-        );
+        let script = format!("cat web/assets/*.svg $(find . -name '*.css' -o -name '*.js') | {filter}");
         let output = Command::new("sh").args(["-c", &script]).current_dir(&sources).output()?;
         if !output.stderr.is_empty() {
             return Err(Error::other(String::from_utf8_lossy(&output.stderr)));

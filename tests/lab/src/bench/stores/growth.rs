@@ -8,7 +8,7 @@ use crate::bench::Bench;
 use crate::bench::figure::{Measurement, median};
 use crate::bench::process_use::{ProcessUse, TICKS_PER_SECOND};
 use crate::bench::rounds::{Measure, Measured, TimedSample};
-use nodewright::web::client::HttpClientRequest;
+use nodewright::service::documents::http::client::HttpClientRequest;
 use serde_json::{Value, json};
 use std::io::{self, Error};
 use std::ops::Range;

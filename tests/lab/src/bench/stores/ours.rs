@@ -2,8 +2,9 @@
 
 use super::{Folder, PATIENCE, Server, Store, StoreClient, addresses, once_up};
 use nodewright::runtime::transport::keys::ClusterSecret;
-use nodewright::web::client::HttpClientRequest;
-use nodewright::web::{BearerToken, HttpClient};
+use nodewright::service::documents::http::HttpClient;
+use nodewright::service::documents::http::client::HttpClientRequest;
+use nodewright::web::BearerToken;
 use serde_json::{Value, json};
 use std::io::{self, Error};
 use std::path::{Path, PathBuf};

@@ -3,13 +3,13 @@
 use crate::scenario::changes::Changes;
 use crate::scenario::stacks::{NAMES, millis};
 use nodewright::component::{ComponentStack, Factory, Time};
-use nodewright::node::sharing::copies_in_ring;
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::replicated_log::{self as log};
 use nodewright::protocol::replicated_map::{self as map, MapState, ReplicatedMap};
 use nodewright::service::ring::catalog::{self, Catalog};
 use nodewright::service::ring::chunk_store::ChunkStore;
 use nodewright::service::ring::member::{self, RingMember};
+use nodewright::service::sharing::api::copies_in_ring;
 use nodewright::service::sharing::directory::{self, CreateCircle, Directory, DirectoryState};
 use nodewright::service::sharing::invitation::InvitationDraft;
 use nodewright::service::sharing::peer::{self, PictureCodec, Profile, Publish, SharingPeer};

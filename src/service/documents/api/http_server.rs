@@ -1,0 +1,227 @@
+//! Connects the HTTP server to the node's document store.
+
+use super::Http;
+use crate::base::error::CallError;
+use crate::base::error::Effect;
+use crate::base::id::NodeId;
+use crate::component::{AnyCall, Call, WiringFault};
+use crate::node::builder::Node;
+use crate::node::cluster::{REMOVAL_STEP, has_files};
+use crate::node::credentials::TOKEN_FILE;
+use crate::node::running::Running;
+use crate::protocol::replicated_log::{
+    Consistency, FencingToken, IdempotencyKey, ReadDate, ReadStatus, RemoveMember, ReplicaStatus,
+};
+use crate::runtime::Pending;
+use crate::service::documents::http::{HttpOptions, HttpServer, StoreBackend, StoreFuture};
+use crate::service::documents::{
+    CommandResult, DocumentError, QueryAnswer, ReadCommandOutcome, RunCommand, RunQuery, StoreCommand, StoreQuery,
+    StoreReadResult, WriteReceipt,
+};
+use crate::web::{AllowedOrigins, BearerToken, HttpLimits, TokenError};
+use serde_json::{Value, json};
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Timeout for reading the status of the replica.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An HTTP server that has bound its port but does not serve yet.
+pub(crate) struct BoundHttpServer {
+    pub(crate) listener: TcpListener,
+    pub(crate) options: HttpOptions,
+}
+
+impl Node {
+    /// Checks the address, the token and the origins of the HTTP server.
+    pub(crate) fn check_http(&self) -> Result<(), Vec<WiringFault>> {
+        self.http_options().map(drop)
+    }
+
+    /// Binds the port of the HTTP server.
+    pub(crate) fn bind_http(&self) -> Result<Option<BoundHttpServer>, Vec<WiringFault>> {
+        let Some((address, options)) = self.http_options()? else { return Ok(None) };
+        let listener = TcpListener::bind(address).map_err(|error| {
+            let (call, problem) = (format!(".has_http(\"{address}\")"), error.to_string());
+            vec![WiringFault::BadValue { call, problem, fix: ".has_http(\"127.0.0.1:8080\")".into() }]
+        })?;
+        Ok(Some(BoundHttpServer { listener, options }))
+    }
+
+    fn http_options(&self) -> Result<Option<(SocketAddr, HttpOptions)>, Vec<WiringFault>> {
+        let Some(http) = &self.parts.web.http else { return Ok(None) };
+        let call = &format!(".has_http({:?})", http.listen);
+        let bad = |call: &str, problem: String, fix: &str| {
+            vec![WiringFault::BadValue { call: call.into(), problem, fix: fix.into() }]
+        };
+        let token = match (&http.token, &http.token_file) {
+            (Some(token), _) => Some(token.clone()),
+            (None, Some(path)) => {
+                let call = format!("Http::token_file({path:?})");
+                let no_token = |error: TokenError| bad(&call, error.to_string(), "a file with one line, the token");
+                Some(BearerToken::load(path).map_err(no_token)?)
+            }
+            (None, None) => {
+                let malformed =
+                    |error: TokenError| bad(TOKEN_FILE, error.to_string(), "a file with one line, the token");
+                self.own_token().map(BearerToken::new).transpose().map_err(malformed)?
+            }
+        };
+        let refused = |problem: String| bad(call, problem, ".has_http(\"127.0.0.1:8080\")");
+        let addresses =
+            std::net::ToSocketAddrs::to_socket_addrs(&http.listen).map_err(|error| refused(error.to_string()))?;
+        let address = addresses.into_iter().next().ok_or_else(|| refused("the host has no address".into()))?;
+        if token.is_none() && !address.ip().is_loopback() {
+            let problem = "others can reach this address, and there is no token".to_string();
+            return Err(bad(call, problem, "Http::token_file(\"http.token\"), or a loopback address"));
+        }
+        let origins = AllowedOrigins::parse(&http.allow_origins, token.is_some()).map_err(|problem| {
+            let call = format!("Http::allow_origins({:?})", http.allow_origins);
+            bad(&call, problem, "Http::allow_origins([\"https://app.example\"])")
+        })?;
+        Ok(Some((address, HttpOptions { token, origins, limits: http.limits(), ..HttpOptions::default() })))
+    }
+}
+
+impl Http {
+    pub(crate) fn limits(&self) -> HttpLimits {
+        let usual = HttpLimits::default();
+        let (connections, watches) =
+            (self.connections.unwrap_or(usual.connections), self.watches.unwrap_or(usual.watches));
+        HttpLimits { connections, watches, ..usual }
+    }
+}
+
+impl BoundHttpServer {
+    /// Starts serving requests for a running node.
+    pub(crate) fn serve(self, node: &Running) -> std::io::Result<HttpServer> {
+        let scheme = if self.options.certificate.is_some() { "https" } else { "http" };
+        let probes = Some(node.probes(self.options.certificate.clone()));
+        let options = HttpOptions { keys: node.key_checker(), probes, meter: node.http_load(), ..self.options };
+        let server = HttpServer::start(self.listener, options, Arc::new(node.clone()))?;
+        log::info!(target: "nodewright::http", "{} answers at {scheme}://{}", node.name(), server.local_addr());
+        Ok(server)
+    }
+}
+
+impl Running {
+    /// Returns the address of the node's HTTP server, if one is running.
+    pub fn http_addr(&self) -> Option<SocketAddr> {
+        self.web_servers().rest.as_ref().map(HttpServer::local_addr)
+    }
+
+    /// Calls a component of the node for the HTTP server.
+    fn later<Q: Call<Error: Into<DocumentError>>>(&self, call: Q, timeout: Duration) -> StoreFuture<Q::Reply> {
+        let answer = self.call_with_others(call, timeout).answer();
+        Box::pin(async move { answer.await.map_err(Into::into) })
+    }
+
+    /// Starts a call, which its component handles after the server has read the other requests that have arrived.
+    fn call_with_others<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
+        let (answered, gathered) = self.handle().call_gathered(AnyCall::new(call), timeout);
+        if let Some(gathered) = gathered
+            && let Ok(server) = tokio::runtime::Handle::try_current()
+        {
+            // A new task runs after the tasks that are ready.
+            server.spawn(async move { drop(gathered) });
+        }
+        Pending::new(answered)
+    }
+
+    async fn remove_vote(&self, node: NodeId, timeout: Duration) -> Result<(), CallError> {
+        let (until, mut has_begun) = (Instant::now() + timeout, false);
+        loop {
+            let step = until.saturating_duration_since(Instant::now()).min(REMOVAL_STEP);
+            match self.call_later(RemoveMember { node }, step).answer().await {
+                Err(CallError::TimedOut(_)) if Instant::now() < until => has_begun = true,
+                Err(CallError::TimedOut(_)) => return Err(CallError::TimedOut(timeout)),
+                Err(error) if has_begun => return Err(CallError::Failed(error.to_string())),
+                outcome => return outcome,
+            }
+        }
+    }
+}
+
+impl StoreBackend for Running {
+    fn commit(
+        &self,
+        command: StoreCommand,
+        key: Option<IdempotencyKey>,
+        fence: Option<FencingToken>,
+        timeout: Duration,
+    ) -> StoreFuture<WriteReceipt<CommandResult>> {
+        self.later(RunCommand { command, key, fence }, timeout)
+    }
+
+    fn ask(
+        &self,
+        question: StoreQuery,
+        level: Consistency,
+        timeout: Duration,
+    ) -> StoreFuture<Option<StoreReadResult<QueryAnswer>>> {
+        let waits = matches!(question, StoreQuery::Watch(_));
+        let answer = self.call_with_others(RunQuery { query: question, level }, timeout).answer();
+        Box::pin(async move {
+            match answer.await {
+                Ok(got) => Ok(Some(got)),
+                Err(error) if waits && error.effect() == Effect::Unknown => Ok(None),
+                // A read changes no data, so a failed read always counts as not done.
+                Err(DocumentError::Unknown(why)) => Err(DocumentError::NotDone(format!("nothing was read: {why}"))),
+                Err(error) => Err(error),
+            }
+        })
+    }
+
+    fn outcome(&self, key: IdempotencyKey, timeout: Duration) -> StoreFuture<Option<WriteReceipt<CommandResult>>> {
+        self.later(ReadCommandOutcome { key }, timeout)
+    }
+
+    fn status(&self) -> StoreFuture<ReplicaStatus> {
+        self.later(ReadStatus, STATUS_TIMEOUT)
+    }
+
+    fn date(&self, timeout: Duration) -> StoreFuture<u64> {
+        self.later(ReadDate, timeout)
+    }
+
+    fn about(&self) -> Value {
+        let counters = self.handle().counters();
+        let load = crate::node::overview::host::load_average();
+        let peers: Vec<Value> = self
+            .peers()
+            .iter()
+            .filter(|peer| peer.alive)
+            .map(|peer| json!({ "name": &*peer.name, "suspected": peer.suspected }))
+            .collect();
+        json!({
+            "name": self.name(),
+            "id": self.incarnation().node.0.to_string(),
+            "incarnation": self.incarnation().number.0,
+            "load_1m": load,
+            "lives": counters.incarnations,
+            "linked": peers,
+            "version": env!("CARGO_PKG_VERSION"),
+        })
+    }
+
+    fn name_of(&self, node: NodeId) -> Option<String> {
+        if node == self.incarnation().node {
+            return Some(self.name().to_string());
+        }
+        self.peers().into_iter().find(|peer| peer.incarnation.node == node).map(|peer| peer.name.to_string())
+    }
+
+    fn remove(&self, node: NodeId, timeout: Duration) -> StoreFuture<()> {
+        // The work goes in short steps, and ends with the request. So it does not outlast the caller's access key.
+        let running = self.clone();
+        if !has_files(self) {
+            return Box::pin(async move { Ok(running.remove_vote(node, timeout).await?) });
+        }
+        Box::pin(async move {
+            let (_waits, caller) = flume::bounded::<()>(0);
+            let remove = move || running.remove_member_while(&node.to_string(), timeout, || !caller.is_disconnected());
+            Ok(tokio::task::spawn_blocking(remove).await.map_err(|_| CallError::Stopping)??)
+        })
+    }
+}

@@ -1,0 +1,20 @@
+//! The store as a program sees it: the settings and builder calls of a node, and the handle of a running node.
+
+mod changes;
+mod collection_stream;
+mod document_iter;
+mod handle;
+#[cfg(feature = "http")]
+pub(crate) mod http_server;
+#[cfg(feature = "http")]
+mod http_settings;
+mod settings;
+
+pub use changes::{AsyncChanges, Changes};
+pub use collection_stream::{CollectionEvent, CollectionStream};
+pub use document_iter::{DocumentIter, WriteProgress};
+pub use handle::{DocumentsHandle, WriteBatch};
+#[cfg(feature = "http")]
+pub use http_settings::Http;
+pub use settings::Documents;
+pub(crate) use settings::DocumentsPart;

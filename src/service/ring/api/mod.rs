@@ -1,0 +1,216 @@
+//! The ring of files: its settings, the call that adds it to a node, and its handle in a running node.
+
+mod handle;
+
+pub use crate::service::ring::durability::Durability;
+pub(crate) use handle::checked;
+pub use handle::{RingError, RingHandle};
+
+use crate::base::settings::{Setting, Wrong, settings};
+use crate::component::Factory;
+use crate::node::builder::Node;
+use crate::node::part::{Assembly, Driver, Part, Tables};
+use crate::protocol::client_access::ClientAccess;
+use crate::protocol::overview::Composition;
+use crate::protocol::replicated_log;
+use crate::service::ring::catalog::{self, Catalog};
+use crate::service::ring::chunk_store::{self, ChunkStore};
+use crate::service::ring::member;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use toml::Value;
+
+/// Size of the ballast file, which reserves space for deletions on a full disk.
+const BALLAST_BYTES: u64 = 16 << 20;
+
+settings! {
+    /// File store: large files in parts, with copies on several nodes. Clients use the node's port.
+    Ring = "ring" {
+        /// The node's directory. It also contains the replicated log.
+        dir: PathBuf = "data".into(), from |dir: impl Into<PathBuf>| dir.into();
+        /// Number of copies of each part, 1 to 8. Without this setting: 3 in a ring that was founded by five or more
+        /// voters, and otherwise 2.
+        copies: Option<u8> = None, from |copies: u8| Some(copies), as "3";
+        /// Stores a file even if only one of several nodes can take it. Until the ring has made a second copy, the loss
+        /// of that node loses the file.
+        allow_one_copy: bool = false;
+        /// Smallest part of a file. Small files are stored on fewer nodes then. 0: one part for each node.
+        min_part: u64 = 0;
+        /// Cuts files into parts of exactly equal size. Otherwise, parts end at whole MiB.
+        exact_split: bool = false;
+        /// When to acknowledge a file. strict: all copies are synced to disk; group: all copies are written, and synced
+        /// within 100 ms; none: all copies are written.
+        durability: Durability = Durability::Strict;
+        /// Time in which deleted and overwritten files can be restored.
+        undo: Duration = Duration::from_secs(600);
+        /// Time after which other nodes get the copies of a node that stays dead. 0: never.
+        repair_after: Duration = Duration::from_secs(600);
+        /// Parts below 64 KiB also get a file in `content/` or `backup/`, for people who look into the directory.
+        visible_parts: bool = false;
+        /// Larger files are refused. Without this setting: 1 PiB.
+        max_file_size: Option<u64> = None, from |bytes: u64| Some(bytes), as "\"10GiB\"";
+        /// File with a token, in one line. Every client must send `AUTH <token>` first. Without a token, clients on
+        /// other machines are rejected.
+        token_file: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into()), as "\"ring.token\"";
+    }
+}
+
+/// The ring's store in this directory, with the default settings.
+impl<P: Into<PathBuf>> From<P> for Ring {
+    fn from(dir: P) -> Self {
+        Ring::default().dir(dir)
+    }
+}
+
+impl Setting for Durability {
+    fn accepts() -> String {
+        "one of \"strict\", \"group\", \"none\"".into()
+    }
+
+    fn read(value: &Value) -> Option<Self> {
+        value.as_str()?.parse().ok()
+    }
+
+    fn write(&self) -> Option<String> {
+        Some(format!("\"{self}\""))
+    }
+
+    fn variable(text: &str) -> Value {
+        String::variable(text)
+    }
+}
+
+impl Node {
+    /// Adds the ring's file store. Files are stored in parts, with copies on several nodes, under names
+    /// that all nodes know. Clients send its text protocol to the node's port; `netcat` is such a client.
+    ///
+    /// The store uses the replicated log, which is added too ([`Node::has_replicated_log`]). Use the
+    /// same settings on all voters. Needs the feature `ring`, which is on by default.
+    ///
+    /// ```
+    /// use nodewright::Node;
+    /// use nodewright::ring::Ring;
+    ///
+    /// assert!(Node::new("alpha", 7000, 5).has_ring("nodes/7000").plan().is_ok());
+    /// assert!(Node::new("beta", 7001, 5).has_ring(Ring::from("nodes/7001").copies(3)).plan().is_ok());
+    /// ```
+    pub fn has_ring(&mut self, ring: impl Into<Ring>) -> &mut Self {
+        crate::runtime::keep_freed_blocks();
+        let ring = ring.into();
+        let call = format!(".has_ring({:?})", ring.dir);
+        self.exchangeable_log_at(ring.dir.clone(), call.clone());
+        self.parts.ring.added = Some((ring, call));
+        self
+    }
+
+    /// Returns whether anything besides the ring depends on this node's replica of the log.
+    fn shares_log_with_ring(&self) -> bool {
+        let is_of_log = |need: &&str| ["replicated_log", "replicated_map", "delivery.total"].contains(need);
+        self.parts.log.is_shared()
+            || self.total.is_some()
+            || self.election.is_some()
+            || self.own.iter().any(|part| part.factory.manifest().requires.iter().any(is_of_log))
+    }
+
+    /// Lets `NODE NEXT` connect this node with the ring of a node that was started separately. The program has to act on
+    /// the events [`Meeting`](member::Meeting), as `nodewright run` does.
+    #[cfg(feature = "cli")]
+    pub(crate) fn ring_may_join(&mut self) {
+        self.parts.ring.may_join = true;
+    }
+}
+
+impl Ring {
+    /// Returns all values that cannot be used.
+    fn check(&self, node: &Node) -> Vec<Wrong> {
+        let copies = self.copies.filter(|copies| !(1..=8).contains(copies));
+        let copies =
+            copies.map(|it| Wrong::new(format!("Ring::copies({it})"), "a part has 1 to 8 copies", "copies(2)"));
+        copies.into_iter().chain(self.access(node).err()).collect()
+    }
+
+    /// Returns which clients the ring serves on `node`.
+    fn access(&self, node: &Node) -> Result<ClientAccess, Wrong> {
+        node.client_access("Ring", self.token_file.as_deref())
+    }
+}
+
+/// The ring in a node under construction.
+#[derive(Default)]
+pub(crate) struct RingPart {
+    /// The settings, with the call that added the ring.
+    added: Option<(Ring, String)>,
+    may_join: bool,
+}
+
+impl RingPart {
+    pub(crate) fn is_added(&self) -> bool {
+        self.added.is_some()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn settings(&self) -> Option<&Ring> {
+        self.added.as_ref().map(|(settings, _)| settings)
+    }
+}
+
+impl Part for RingPart {
+    fn add_machines(&self, _: &Node, _: Driver, log: replicated_log::Config) -> replicated_log::Config {
+        // A node without a ring may share its log with nodes that have one.
+        let catalog = if self.is_added() { Catalog::default } else { Catalog::without_ring };
+        let log = log.machine(catalog::CHANNEL, move || Box::new(catalog()));
+        replicated_log::Config { asks_before_forgetting: self.is_added(), ..log }
+    }
+
+    fn tables(tables: &mut impl Tables) {
+        tables.table::<Ring>(Node::has_ring);
+    }
+
+    fn check(&self, node: &Node) -> Vec<Wrong> {
+        self.added.iter().flat_map(|(ring, _)| ring.check(node)).collect()
+    }
+
+    fn has_token(&self) -> bool {
+        self.added.as_ref().is_some_and(|(ring, _)| ring.token_file.is_some())
+    }
+
+    fn lacks_token(&self) -> bool {
+        self.added.is_some() && !self.has_token()
+    }
+
+    fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
+        let Some((ring, call)) = &self.added else { return };
+        let usual = member::Config::default();
+        let config = member::Config {
+            extent_bytes: usual.extent_bytes,
+            address: node.reached_at.clone(),
+            wall_ms: Arc::new(assembly.driver().wall_ms()),
+            copies: ring.copies.unwrap_or(usual.copies),
+            takes_default_copies: ring.copies.is_none(),
+            allows_one_copy: ring.allow_one_copy,
+            min_part: ring.min_part,
+            exact: ring.exact_split,
+            durability: ring.durability,
+            undo: ring.undo,
+            repair_after: Some(ring.repair_after).filter(|time| !time.is_zero()),
+            size_max: ring.max_file_size.map_or(usual.size_max, |bytes| bytes.min(usual.size_max)),
+            access: ring.access(node).unwrap_or(ClientAccess::Nobody), // a node with a wrong token file does not start
+            may_join: self.may_join,
+            shares_log: node.shares_log_with_ring(),
+            #[cfg(feature = "lab")]
+            mutant: None,
+        };
+        let store = chunk_store::Config {
+            ballast_bytes: BALLAST_BYTES,
+            visible_parts: ring.visible_parts,
+            ..Default::default()
+        };
+        assembly.add(Factory::new(move || ChunkStore::new(store)), call);
+        assembly.add(Factory::new(move || member::RingMember::new(config.clone())), call);
+    }
+
+    fn add_sources(&self, overview: &mut Composition) {
+        overview.files = self.is_added();
+    }
+}

@@ -1,0 +1,217 @@
+//! Chooses the node for each request, repeats requests, keeps idle connections, and keeps the order of writes.
+
+use super::connection::Connection;
+use crate::base::error::Effect;
+use crate::service::ring::client_rules::AGAIN_AFTER;
+use crate::service::ring::text::json::JsonRequest;
+use crate::service::ring::text::reply::{ErrorCode, FENCED, REMOVED};
+use crate::service::ring::text::{ClientError, RingRequest};
+use crate::web::tls::{Endpoint, LeftAddresses, TrustedRoots};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Time in which a node must answer a ping, if there are other addresses.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An older idle connection is not used again: a firewall may have dropped it without a sign.
+const IDLE_MAX: Duration = Duration::from_secs(5);
+
+/// Maximum number of idle connections.
+const CONNECTIONS_MAX: usize = 64;
+
+/// The settings of a client.
+#[derive(Clone)]
+pub(super) struct Settings {
+    pub(super) addresses: Vec<String>,
+    pub(super) roots: Option<TrustedRoots>,
+    pub(super) token: Option<String>,
+    pub(super) timeout: Duration,
+    pub(super) is_stale: bool,
+    /// Whether a read is repeated while a part has no copy that answers.
+    pub(super) waits_for_parts: bool,
+}
+
+/// See the module. All clones of a client share one.
+pub(super) struct Pool {
+    settings: Settings,
+    /// The lock is never held during a request.
+    state: Mutex<State>,
+    /// The [sessions](crate::service::ring::text::json#sessions) whose last write has an unknown outcome. No write begins
+    /// before they have ended, so there are no more of them than concurrent writes.
+    unanswered: Arc<Mutex<BTreeSet<u64>>>,
+}
+
+struct State {
+    /// A node that has failed moves to the end.
+    endpoints: Vec<Endpoint>,
+    /// The order in which they are tried; `None` until pings have decided it.
+    order: Option<Vec<Endpoint>>,
+    left: LeftAddresses,
+    idle: Vec<(Connection, Instant)>,
+}
+
+impl Pool {
+    pub(super) fn new(settings: Settings) -> Self {
+        let endpoints = settings.addresses.iter().map(|it| Endpoint::new(it, settings.roots.as_ref())).collect();
+        let state = State { endpoints, order: None, left: LeftAddresses::default(), idle: Vec::new() };
+        Pool { settings, state: Mutex::new(state), unanswered: Arc::default() }
+    }
+
+    /// Returns a pool with other settings. Its writes keep their order with the writes of this one.
+    pub(super) fn changed(&self, change: impl FnOnce(&mut Settings)) -> Self {
+        let mut settings = self.settings.clone();
+        change(&mut settings);
+        Pool { unanswered: self.unanswered.clone(), ..Pool::new(settings) }
+    }
+
+    pub(super) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Marks a request that reads files as stale, if the client accepts that.
+    pub(super) fn reading(&self, request: RingRequest) -> RingRequest {
+        if self.settings.is_stale { RingRequest::Stale(Box::new(request)) } else { request }
+    }
+
+    /// Repeats `attempt` after temporary errors without an effect, until the timeout has passed. The time counts from the
+    /// first error, because a stalled connection has used up as much.
+    pub(super) fn retry<T>(&self, mut attempt: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+        let mut first_error = None;
+        loop {
+            match attempt() {
+                Err(error) if error.is_temporary() && error.effect() == Effect::NotDone => {
+                    let is_over = first_error.get_or_insert_with(Instant::now).elapsed() >= self.settings.timeout;
+                    if is_over || error.lacks_part() && !self.settings.waits_for_parts {
+                        return Err(error);
+                    }
+                    std::thread::sleep(AGAIN_AFTER);
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Runs one request on a connection to any node.
+    pub(super) fn with<T>(
+        &self,
+        talk: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let mut connection = self.take()?;
+        let result = talk(&mut connection);
+        self.give_back(connection, result.as_ref().err());
+        result
+    }
+
+    /// Like [`Pool::with`], for a request that changes a file. No earlier write of this client can take effect after it.
+    pub(super) fn write<T>(
+        &self,
+        talk: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.end_unanswered()?;
+        self.with(|connection| {
+            let session = connection.session()?;
+            talk(connection).inspect_err(|error| {
+                if error.effect() == Effect::Unknown {
+                    self.unanswered().insert(session);
+                }
+            })
+        })
+    }
+
+    /// Ends the sessions with an unanswered write. Afterwards, each such write has been done, or never will be.
+    ///
+    /// # Errors
+    /// A session may still be open. The effect is *not done*, because no file has changed.
+    pub(super) fn end_unanswered(&self) -> Result<(), ClientError> {
+        // A session stays in the set until it has ended, so that the write of another thread cannot pass it.
+        let sessions = self.unanswered().clone();
+        for session in sessions {
+            match self.with(|connection| connection.ask_about_session(JsonRequest::EndSession(session))) {
+                Ok(()) => _ = self.unanswered().remove(&session),
+                Err(error) if error.effect() == Effect::NotDone => return Err(error),
+                Err(_) => {
+                    let why = "an earlier write got no answer, and no majority of the nodes confirms that it has ended";
+                    return Err(ClientError::Unreachable(why.into()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn unanswered(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns an idle connection, or connects to the first address that answers.
+    pub(super) fn take(&self) -> Result<Connection, ClientError> {
+        while let Some((mut connection, since)) = self.state().idle.pop() {
+            if since.elapsed() < IDLE_MAX && !connection.has_spoken() {
+                return Ok(connection);
+            }
+        }
+        let (mut reasons, mut is_denied) = (Vec::new(), true);
+        for endpoint in self.order() {
+            match self.open(&endpoint, self.settings.timeout) {
+                Ok(connection) => return Ok(connection),
+                Err(ClientError::Denied(why)) => reasons.push(why),
+                Err(error) => {
+                    is_denied = false;
+                    reasons.push(if let ClientError::Unreachable(why) = error { why } else { error.to_string() });
+                }
+            }
+        }
+        // A node that was left out may be back.
+        self.state().order = None;
+        Err(match reasons.join("; ") {
+            reasons if reasons.is_empty() => ClientError::Local("the client has no address (nothing was done)".into()),
+            reasons if is_denied => ClientError::Denied(reasons),
+            reasons => ClientError::Unreachable(format!("nobody answers ({reasons})")),
+        })
+    }
+
+    fn open(&self, endpoint: &Endpoint, timeout: Duration) -> Result<Connection, ClientError> {
+        let left = self.state().left.clone();
+        Connection::open(endpoint, &left, self.settings.token.as_deref(), timeout)
+    }
+
+    /// Ends a request that has failed with this error, or whose reply was read to its end.
+    pub(super) fn give_back(&self, connection: Connection, error: Option<&ClientError>) {
+        let mut state = self.state();
+        match error.filter(|error| error.code() != Some(ErrorCode::NotFound)) {
+            None if state.idle.len() < CONNECTIONS_MAX => state.idle.push((connection, Instant::now())),
+            Some(error) if error.is_temporary() => {
+                state.endpoints.sort_by_key(|endpoint| endpoint.to_string() == connection.address());
+                state.left.add(connection.peer());
+                state.order = None;
+                state.idle.clear();
+            }
+            _ => {}
+        }
+    }
+
+    /// Puts the first node that answers in front, and the silent ones before it last. Leaves out nodes that were removed.
+    /// A paused or removed node accepts connections, so only a request shows its state. The last address always stays.
+    fn order(&self) -> Vec<Endpoint> {
+        let endpoints = match &*self.state() {
+            State { order: Some(order), .. } => return order.clone(),
+            State { endpoints, .. } => endpoints.clone(),
+        };
+        let (mut rest, mut silent) = (&endpoints[..], Vec::new());
+        while let [endpoint, _, ..] = rest {
+            // A connection of its own, because a gateway chooses the node by the first request.
+            let connection = self.open(endpoint, PING_TIMEOUT);
+            match connection.ok().map(|mut connection| connection.ask(&RingRequest::Ping)) {
+                None | Some(Err(ClientError::Broken { .. })) => silent.push(endpoint.clone()),
+                Some(Err(refusal)) if [REMOVED, FENCED].iter().any(|words| refusal.to_string().contains(words)) => {}
+                Some(_) => break,
+            }
+            rest = &rest[1..];
+        }
+        self.state().order.insert([rest, &silent].concat()).clone()
+    }
+}

@@ -1,0 +1,288 @@
+//! Serves clients of the text protocol.
+
+use super::failover_read::FailoverRead;
+use super::first_line::{first_line, split_line};
+use super::node_connection::NodeConnection;
+use super::options::GatewayLimits;
+use super::state::GatewayState;
+use crate::base::access_key::{self, name_in};
+use crate::service::ring::client_rules::{BLOCK_BYTES, ReadPosition};
+use crate::service::ring::name::FileName;
+use crate::service::ring::text::reply::{ErrorCode, RequestError, error, error_with_code};
+use crate::service::ring::text::{AfterError, ClientError, InvalidRequest, RingRequest, SIZE_MAX, parse};
+use crate::web::server::connections::AcceptedConnection;
+use crate::web::server::listener::Client;
+use crate::web::server::shared_socket::SharedSocket;
+use crate::web::server::socket::{Socket, linger, send};
+use bytes::{Bytes, BytesMut};
+use socket2::SockRef;
+use std::future::pending;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// Serves a connection; `said` was read from it already. Only [`linger`] ends the connection cleanly. In every other case
+/// the client gets a reset, also if this process is killed, so that it never takes half of a file for the whole.
+pub(super) async fn serve(
+    mut client: Socket,
+    said: Bytes,
+    from: &Client,
+    shared: &Arc<GatewayState>,
+) -> io::Result<()> {
+    let connection = &from.connection;
+    SockRef::from(client.tcp()).set_linger(Some(Duration::ZERO))?;
+    let admitted = admitted(&mut client, said, shared).await?;
+    let Some((said, shared)) = admitted.filter(|(said, _)| !said.is_empty()) else { return Ok(()) };
+    let (shared, _cutoff) = (&shared, shared.cutoff(connection));
+    let (line, _) = split_line(&said);
+    let line = line.strip_suffix(b"\n").unwrap_or(&line);
+    match parse(line.strip_suffix(b"\r").unwrap_or(line)) {
+        Ok(RingRequest::Pull(name)) => pull(client, name, connection, shared).await,
+        // A node would not close this connection: it received requests of the gateway before this line.
+        Err(InvalidRequest { text, then: AfterError::CloseIfFirst | AfterError::Close }) => {
+            refuse(client, error(&text)).await
+        }
+        request => pipe(client, said, request.ok(), from, shared).await,
+    }
+}
+
+/// Checks the `AUTH` line if a token is required. Returns the remaining input with the state for this client, or `None`
+/// to end the connection.
+async fn admitted(
+    client: &mut Socket,
+    said: Bytes,
+    shared: &Arc<GatewayState>,
+) -> io::Result<Option<(Bytes, Arc<GatewayState>)>> {
+    let Some(token) = &shared.token else { return Ok(Some((said, shared.clone()))) };
+    let (line, rest) = split_line(&said);
+    let denied = |why: &str| error_with_code(ErrorCode::Auth, why);
+    let checked = match parse(line.trim_ascii_end()) {
+        Ok(RingRequest::Auth(given)) if token.is(given.as_bytes()) => Ok(shared.clone()),
+        Ok(RingRequest::Auth(given)) => match name_in(&given).and_then(|_| shared.with_key(&given)) {
+            Some(keyed) => match keyed.nodes.check_key().await {
+                Ok(()) => Ok(keyed),
+                Err(ClientError::Denied(_)) => Err(denied(access_key::UNKNOWN)),
+                Err(nobody) => Err(unavailable(&nobody)),
+            },
+            None => Err(denied("the token is not this gateway's")),
+        },
+        _ => Err(denied("send AUTH <token> first")),
+    };
+    let shared = match checked {
+        Ok(shared) => shared,
+        Err(refusal) => {
+            send(client, refusal.line().as_bytes()).await?;
+            linger(client).await;
+            return Ok(None);
+        }
+    };
+    send(client, b"OK\n").await?;
+    let mut said = BytesMut::from(&rest[..]);
+    match timeout(shared.limits.idle_timeout, first_line(client, &mut said)).await {
+        Ok(read) => read.map(|()| Some((said.freeze(), shared))),
+        Err(_) => Ok(None),
+    }
+}
+
+/// Sends a whole file to the client. Resets the connection if the file cannot be completed.
+async fn pull(
+    mut client: Socket,
+    name: FileName,
+    connection: &AcceptedConnection,
+    shared: &Arc<GatewayState>,
+) -> io::Result<()> {
+    let mut reading =
+        match FailoverRead::begin(shared.nodes.clone(), ReadPosition::new(name, (0, SIZE_MAX), None)).await {
+            Ok(reading) => reading,
+            Err(trouble) if trouble.code() == Some(ErrorCode::NotFound) => {
+                return refuse(client, error("file not found")).await;
+            }
+            Err(ClientError::Refused(refused)) => return refuse(client, refused).await,
+            Err(trouble) => return refuse(client, unavailable(&trouble)).await,
+        };
+    loop {
+        match reading.next().await {
+            Ok(None) => break,
+            Ok(Some(bytes)) => {
+                let written = timeout(shared.limits.stall_timeout, send(&mut client, &bytes)).await;
+                written.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+                connection.progress();
+            }
+            Err(trouble) => return reset(client, &trouble),
+        }
+    }
+    linger(&mut client).await;
+    Ok(())
+}
+
+fn unavailable(why: &dyn std::fmt::Display) -> RequestError {
+    error_with_code(ErrorCode::Unavailable, &why.to_string())
+}
+
+/// Sends an error reply and closes the connection.
+async fn refuse(mut client: Socket, error: RequestError) -> io::Result<()> {
+    send(&mut client, error.line().as_bytes()).await?;
+    linger(&mut client).await;
+    Ok(())
+}
+
+/// Resets a connection whose data is not complete.
+fn reset(client: Socket, why: &dyn std::fmt::Display) -> io::Result<()> {
+    log::warn!(target: "nodewright::ring_gateway", "a client's connection is reset: {why}");
+    drop(client);
+    Ok(())
+}
+
+/// How a proxied session with one node ended.
+enum ProxyEnd {
+    /// The node replied and closed the connection.
+    Done,
+    /// The node failed before sending any reply.
+    Silent(String),
+    /// The node failed during its reply.
+    Broken(String),
+    /// The client disconnected, stopped reading, or was idle for too long.
+    ClientGone,
+}
+
+/// The client's input so far, buffered for a retry if the request is safe to repeat.
+struct RequestReplay {
+    said: BytesMut,
+    ended: bool,
+    whole: bool,
+}
+
+/// Forwards bytes in both directions between the client and a node.
+async fn pipe(
+    mut client: Socket,
+    said: Bytes,
+    request: Option<RingRequest>,
+    from: &Client,
+    shared: &Arc<GatewayState>,
+) -> io::Result<()> {
+    let nodes = &shared.nodes;
+    let mut order = nodes.order(request.as_ref().and_then(RingRequest::name));
+    // An invalid request has no effect, so it is safe to repeat.
+    // Only the first line was checked. Any further byte may belong to a push or a deletion.
+    let whole = request.as_ref().is_none_or(RingRequest::is_repeatable) && split_line(&said).1.is_empty();
+    let mut replay = RequestReplay { said: BytesMut::from(&said[..]), ended: false, whole };
+    loop {
+        let link = match nodes.open(&mut order).await {
+            Ok(link) => link,
+            Err(nobody) => return refuse(client, unavailable(&nobody)).await,
+        };
+        let node = link.node.clone();
+        match converse(&mut client, link, &mut replay, from, &shared.limits).await {
+            ProxyEnd::Done => {
+                linger(&mut client).await;
+                return Ok(());
+            }
+            ProxyEnd::Silent(why) => {
+                nodes.failed(&node);
+                if !replay.whole {
+                    let why = format!("{node} failed before it answered ({why}): it is not known whether it was done");
+                    return refuse(client, unavailable(&why)).await;
+                }
+            }
+            ProxyEnd::Broken(why) => {
+                nodes.failed(&node);
+                return reset(client, &format!("lost the connection to {node}: {why}"));
+            }
+            ProxyEnd::ClientGone => return Ok(()),
+        }
+    }
+}
+
+async fn converse(
+    client: &mut Socket,
+    link: NodeConnection,
+    replay: &mut RequestReplay,
+    from: &Client,
+    limits: &GatewayLimits,
+) -> ProxyEnd {
+    let (early, node) = link.into_parts();
+    debug_assert!(early.is_empty(), "a node answers no more than it was asked");
+    let (mut from_node, mut to_node) = tokio::io::split(node);
+    let mut from_client = SharedSocket::new(&mut **client);
+    let mut to_client = from_client.clone();
+    let started = Instant::now();
+    let (active, answered) = (AtomicU64::new(0), AtomicBool::new(false));
+    let touch = || {
+        active.store(started.elapsed().as_millis() as u64, Ordering::Relaxed);
+        from.connection.progress();
+    };
+    // The node itself may wait for a stalled replica node for one stall timeout.
+    let patience = limits.stall_timeout * 2;
+
+    let up = async {
+        let mut block = replay.said.clone();
+        loop {
+            // The system still delivers the bytes of a client that has given up by a reset.
+            if !replay.whole && from_client.was_reset() {
+                return ProxyEnd::ClientGone;
+            }
+            match timeout(patience, send(&mut to_node, &block)).await {
+                Ok(Ok(())) => touch(),
+                // Keep forwarding the reply that the node has already sent.
+                Ok(Err(_)) => return pending().await,
+                Err(_) => return ProxyEnd::Silent(format!("it read no data for {patience:?}")),
+            }
+            if replay.ended {
+                let _ = to_node.shutdown().await; // the read side reports a failure
+                return pending().await;
+            }
+            block.clear();
+            block.reserve(BLOCK_BYTES);
+            match from_client.read_buf(&mut block).await {
+                Ok(0) => replay.ended = true,
+                Ok(_) => {
+                    touch();
+                    replay.whole = false;
+                }
+                Err(_) => return ProxyEnd::ClientGone,
+            }
+        }
+    };
+    let down = async {
+        let mut block = BytesMut::new();
+        loop {
+            block.clear();
+            block.reserve(BLOCK_BYTES);
+            match from_node.read_buf(&mut block).await {
+                Ok(0) if answered.load(Ordering::Relaxed) => return ProxyEnd::Done,
+                Ok(0) => return ProxyEnd::Silent("it ended the connection".into()),
+                Err(error) if answered.load(Ordering::Relaxed) => return ProxyEnd::Broken(error.to_string()),
+                Err(error) => return ProxyEnd::Silent(error.to_string()),
+                Ok(_) => {
+                    touch();
+                    answered.store(true, Ordering::Relaxed);
+                    if !matches!(timeout(limits.stall_timeout, send(&mut to_client, &block)).await, Ok(Ok(()))) {
+                        return ProxyEnd::ClientGone;
+                    }
+                }
+            }
+        }
+    };
+    let idle = async {
+        loop {
+            let until = started + Duration::from_millis(active.load(Ordering::Relaxed)) + limits.idle_timeout;
+            if Instant::now() >= until {
+                return ProxyEnd::ClientGone;
+            }
+            sleep_until(until).await;
+        }
+    };
+    let end = tokio::select! {
+        end = down => end,
+        end = up => end,
+        end = idle => end,
+    };
+    match end {
+        // The client has received part of a reply, so a retry is impossible.
+        ProxyEnd::Silent(why) if answered.load(Ordering::Relaxed) => ProxyEnd::Broken(why),
+        end => end,
+    }
+}
