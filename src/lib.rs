@@ -31,8 +31,8 @@
 //! | have a leader | [`Node::has_election`] | [guide::library] |
 //! | have the same order of commands on all nodes | [`Node::has_replicated_log`] | [guide::replicated_log] |
 //! | replicate my own state | [`machine::StateMachine`] | [guide::state_machines] |
-//! | spread work over the nodes by keys | [`service::actor::Actor`] | [guide::actors] |
-//! | publish and subscribe by name | [`service::topic::Topic`] | [guide::topics] |
+//! | spread work over the nodes by keys | [`actor::Actor`] | [guide::actors] |
+//! | publish and subscribe by name | [`topic::Topic`] | [guide::topics] |
 //! | store documents | [`Node::has_documents`] | [guide::documents] |
 //! | store files | [`Node::has_ring`] | [guide::ring] |
 //! | hide data in images | [`stego::embed`] | [guide::steganography] |
@@ -67,10 +67,9 @@ pub use node::ClusterMember;
 pub use node::NodeHandle;
 pub use node::{Ask, RequestFuture, Responder};
 pub use node::{
-    AsyncEvents, Body, BoundNode, Config, ConfigError, DeliveryStage, EventStream, Join, LeaderElection,
-    MESSAGE_BYTES_MAX, Message, MessageBody, MessageType, Node, NodeClient, NodeError, NodeRef, NodeSender, Online,
-    Peer, Publisher, Receipt, ReceiptFuture, Running, Security, SendError, SlowCallback, StartError, TypedMessage,
-    TypedRequest, config_example, start_together,
+    AsyncEvents, Body, BoundNode, DeliveryStage, EventStream, Join, LeaderElection, MESSAGE_BYTES_MAX, Message,
+    MessageBody, MessageType, Node, NodeClient, NodeError, NodeRef, NodeSender, Online, Peer, Publisher, Receipt,
+    ReceiptFuture, Running, Security, SendError, SlowCallback, StartError, TypedMessage, TypedRequest, start_together,
 };
 #[cfg(feature = "pages")]
 pub use node::{Pages, Tls};
@@ -87,6 +86,7 @@ pub use runtime::{ComponentRestarted, DeadLetter, ExitReason, NodeCounters, Node
 pub use service::actor;
 #[cfg(feature = "cloud")]
 pub use service::cloud::Cloud;
+pub use service::config::{Config, ConfigError, config_example};
 #[cfg(not(as_command))]
 pub use service::topic;
 
@@ -292,41 +292,35 @@ pub mod sharing {
     pub use crate::service::sharing::records::{CopyState, GrantStatus, PICTURE_BYTES_MAX, RequestStatus};
 }
 
-// The layers, lowest first. `src/README.md` explains them.
-#[macro_use]
-#[cfg(not(feature = "lab"))]
-mod base;
-#[macro_use]
-#[cfg(feature = "lab")]
-pub mod base;
-#[cfg(all(feature = "cli", not(feature = "lab")))]
-mod cli;
-#[cfg(all(feature = "cli", feature = "lab"))]
-pub mod cli;
+// `src/README.md` explains the layers. The feature `lab` opens the private ones.
+cfg_select! {
+    feature = "lab" => {
+        #[macro_use]
+        pub mod base;
+        pub mod protocol;
+        pub mod runtime;
+        pub mod web;
+        pub mod node;
+        pub mod service;
+        #[cfg(feature = "cli")]
+        pub mod cli;
+    }
+    _ => {
+        #[macro_use]
+        mod base;
+        mod protocol;
+        mod runtime;
+        mod web;
+        mod node;
+        mod service;
+        #[cfg(feature = "cli")]
+        mod cli;
+    }
+}
 pub mod component;
 pub mod guide;
-#[cfg(not(feature = "lab"))]
-mod node;
-#[cfg(feature = "lab")]
-pub mod node;
-#[cfg(not(feature = "lab"))]
-mod protocol;
-#[cfg(feature = "lab")]
-pub mod protocol;
-#[cfg(not(feature = "lab"))]
-mod runtime;
-#[cfg(feature = "lab")]
-pub mod runtime;
-#[cfg(not(feature = "lab"))]
-mod service;
-#[cfg(feature = "lab")]
-pub mod service;
 #[cfg(not(as_command))]
 pub mod sim;
-#[cfg(not(feature = "lab"))]
-mod web;
-#[cfg(feature = "lab")]
-pub mod web;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use cli::main as command;

@@ -4,7 +4,7 @@ use super::CliError;
 use super::escape;
 use super::output_file::{check_output, protect_input, unwritten};
 use super::serving::folder_access::credential_files;
-use crate::node::with_home;
+use crate::service::config::with_home;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgMatches, Command, Parser};

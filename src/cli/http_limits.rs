@@ -1,6 +1,6 @@
 //! The options for the limits of the REST API.
 
-use crate::node::Config;
+use crate::service::config::Config;
 
 #[derive(clap::Args)]
 pub(super) struct HttpLimitArgs {

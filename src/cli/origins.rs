@@ -1,7 +1,7 @@
 //! The option `--allow-origin` of all commands that serve the REST API.
 
 use super::CliError;
-use crate::node::Config;
+use crate::service::config::Config;
 use crate::web::AllowedOrigins;
 
 #[derive(clap::Args)]

@@ -4,7 +4,7 @@ use super::CliError;
 use super::serving::{OTHER_VARIABLES, Server};
 use super::terminal::Terminal;
 use crate::component::{InclusionReason, Plan, Planned};
-use crate::node::{Config, config_example};
+use crate::service::config::{Config, config_example};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

@@ -2,7 +2,7 @@
 //! refuses them with the reason.
 
 use super::CliError;
-use crate::node::Config;
+use crate::service::config::Config;
 use crate::web::tls::{ServerCertificate, TrustedRoots};
 use std::path::PathBuf;
 

@@ -47,7 +47,7 @@ impl Event for SlowCallback {
 }
 
 /// State that the component shares with the node's handle.
-pub(crate) struct NodeState {
+pub(super) struct NodeState {
     pub(super) windows: Arc<SendWindows>,
     pub(super) peer_directory: Arc<PeerDirectory>,
     pub(super) busy: CallbackTimer,
@@ -58,6 +58,7 @@ pub(crate) struct NodeState {
     pub(super) http_load: Arc<crate::web::LoadMeter>,
     /// The current leader, if the node takes part in an election.
     pub(super) leader: LeaderView,
+    pub(super) parts: super::AddedParts,
     pub(super) sender: NodeSender,
     /// See [`Node::slow_callback_after`](super::Node::slow_callback_after).
     pub(super) slow_after: Duration,

@@ -18,7 +18,7 @@ type OnEvent = Box<dyn FnMut(&AnyEvent) + Send>;
 
 /// All callbacks of a node, grouped by kind, in the order of registration.
 #[derive(Default)]
-pub(crate) struct Callbacks {
+pub(super) struct Callbacks {
     messages: Vec<(MessageType, OnMessage)>,
     typed: Vec<(Delivery, Envelope, BodyType, OnTyped)>,
     events: Vec<(EventType, OnEvent)>,

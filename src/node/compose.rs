@@ -95,6 +95,7 @@ impl Node {
             #[cfg(feature = "pages")]
             http_load: Arc::default(),
             leader: LeaderView::default(),
+            parts: self.parts.added.clone(),
             sender: self.sender.clone(),
             slow_after: self.limits.slow_callback_after,
             drop_closures: Box::new(move || {
@@ -170,16 +171,8 @@ impl Node {
             if let Ok(delivery) = component.name.parse() {
                 component.memory_ceiling = Some(self.delivery_config(delivery, clocks).memory_ceiling(peers));
             }
-            #[cfg(feature = "documents")]
-            if component.name == crate::service::documents::NAME {
-                component.memory_ceiling = self.parts.documents.memory_ceiling();
-                // The server is no component.
-                #[cfg(feature = "http")]
-                if let Some((ceiling, http)) = component.memory_ceiling.as_mut().zip(self.parts.web.http.as_ref()) {
-                    *ceiling = ceiling
-                        .saturating_add(crate::service::documents::http::HttpOptions::memory_ceiling(&http.limits()));
-                }
-            }
+            let of_parts = self.parts.iter().filter_map(|part| part.memory_ceiling(component.name));
+            component.memory_ceiling = of_parts.reduce(u64::saturating_add).or(component.memory_ceiling);
         }
     }
 
@@ -319,7 +312,7 @@ impl Node {
 }
 
 /// Completes an address that may lack its port. Without an address, a node listens on loopback.
-pub(super) fn listen_text(listen: Option<&str>, port: u16) -> String {
+pub(crate) fn listen_text(listen: Option<&str>, port: u16) -> String {
     match listen {
         None => format!("127.0.0.1:{port}"),
         Some(address) if address.parse::<std::net::Ipv6Addr>().is_ok() => format!("[{address}]:{port}"),

@@ -9,7 +9,6 @@
 use super::builder::{Guard, Node, OwnToken, Secret};
 use crate::base::settings::Wrong;
 use crate::component::WiringFault;
-#[cfg(any(feature = "ring", feature = "stego_service"))]
 use crate::protocol::client_access::ClientAccess;
 use crate::runtime::transport::keys::{self, ClusterSecret, KeyError};
 use crate::runtime::transport::{self, private};
@@ -24,7 +23,6 @@ pub(crate) const TOKEN_FILE: &str = "client.token";
 
 impl Node {
     /// Selects when the node demands credentials.
-    #[cfg(feature = "cli")]
     pub(crate) fn guard(&mut self, guard: Guard) {
         self.guard = guard;
     }
@@ -42,15 +40,12 @@ impl Node {
 
     /// Returns whether a service without a token serves the programs on this machine.
     fn admits_local_clients(&self) -> bool {
-        !self.is_guarded() && !self.shares_pictures()
+        !self.is_guarded() && !self.serves_strangers()
     }
 
-    /// Returns whether the node stores the pictures of other people. The users of this machine are then strangers, too.
-    fn shares_pictures(&self) -> bool {
-        cfg_select! {
-            feature = "sharing" => self.parts.sharing.is_added(),
-            _ => false,
-        }
+    /// Returns whether the node stores the data of strangers. The users of this machine then count as strangers, too.
+    fn serves_strangers(&self) -> bool {
+        self.parts.iter().any(|part| part.serves_strangers())
     }
 
     /// Returns the token of the services whose settings name none.
@@ -59,7 +54,6 @@ impl Node {
     }
 
     /// Returns who may use the service whose settings are `section`. `token_file` is the service's setting.
-    #[cfg(any(feature = "ring", feature = "stego_service"))]
     pub(crate) fn client_access(&self, section: &str, token_file: Option<&Path>) -> Result<ClientAccess, Wrong> {
         match (token_file, self.own_token()) {
             (Some(path), _) => read_token(path).map(ClientAccess::with_token).map_err(|problem| {
@@ -72,7 +66,6 @@ impl Node {
     }
 
     /// Closes a node that only this process uses. Returns its secret and its token, which are never stored.
-    #[cfg(all(feature = "cli", feature = "replicated_log"))]
     pub(crate) fn temporary_credentials(&mut self) -> Result<(ClusterSecret, String), KeyError> {
         let (secret, token) = (ClusterSecret::generate()?, new_token()?);
         self.secret = Some(Secret::Temporary(secret.clone()));
@@ -137,25 +130,15 @@ impl Node {
                 return Ok(Some(OwnToken { text, new_file: Some(file) }));
             }
         }
-        let serves_http = cfg_select! {
-            feature = "http" => super::part::Part::lacks_token(&self.parts.web),
-            _ => false,
-        };
+        let missing = self.parts.iter().find_map(|part| part.missing_token());
         match others.filter(|_| makes_token) {
-            // A cloud has a purpose without such clients, but a single service has none.
-            Some(call) if serves_http || !self.shares_pictures() => Err(fault(
+            // A node that serves strangers, such as a cloud, is useful without clients that have a token. Others are not.
+            Some(call) if missing.is_some() || !self.serves_strangers() => Err(fault(
                 call,
                 "clients need a token, and all nodes need the same one, so this node cannot make its own".into(),
                 ".token_file(\"client.token\") on all nodes (`nodewright keygen --token FILE` makes one)",
             )),
-            _ if serves_http => Err(fault(
-                ".has_http(..)".into(),
-                "the rest of this node is guarded, but without a token each user of this machine could read and change \
-                 the documents"
-                    .into(),
-                "Http::token_file(\"http.token\")",
-            )),
-            _ => Ok(None),
+            _ => missing.map_or(Ok(None), Err),
         }
     }
 

@@ -6,7 +6,7 @@ use crate::base::settings::Wrong;
 
 /// The builder calls of such services.
 #[derive(Default)]
-pub(crate) struct FullMeshPart(Vec<&'static str>);
+pub(super) struct FullMeshPart(Vec<&'static str>);
 
 impl Node {
     /// Declares that a service needs a link to every member. If the node is an observer, which [joins](Node::join)

@@ -217,7 +217,6 @@ impl NodeHandle {
     }
 
     /// Returns a handle whose blocking calls are [abandoned](crate::component::Reply::is_abandoned) when `requester` has gone.
-    #[cfg(feature = "cloud")]
     pub(crate) fn on_behalf_of(&self, requester: &Waiter) -> Self {
         NodeHandle { requester: Some(requester.clone()), ..self.clone() }
     }
@@ -295,7 +294,7 @@ impl World {
 }
 
 /// Connects the handles that a builder gives out with the driver that later runs the node.
-pub(crate) struct HandleBinding {
+pub(super) struct HandleBinding {
     node: NodeHandle,
     #[cfg(feature = "tokio")]
     built_in: Option<tokio::runtime::Handle>,

@@ -19,14 +19,12 @@ impl Node {
     }
 
     /// Calls [`Node::id_from`] with the directory of the node's log. Returns whether the directory has an identity.
-    #[cfg(feature = "cli")]
     pub(crate) fn keep_identity(&mut self) -> bool {
         let owner = self.log_dir().and_then(owner);
         owner.map(|id| self.id(id)).is_some()
     }
 
     /// Returns the node's directory, if the node has a log.
-    #[cfg(feature = "cli")]
     pub(crate) fn log_dir(&self) -> Option<&Path> {
         self.dir.as_deref().filter(|_| self.has_log())
     }

@@ -7,7 +7,7 @@ use super::part::Part;
 #[cfg(feature = "replicated_log")]
 use super::part::{Assembly, Driver};
 use crate::base::settings::Wrong;
-use crate::protocol::overview::Composition;
+use crate::protocol::overview::{Composition, Sources};
 #[cfg(feature = "replicated_log")]
 use crate::{
     component::{Factory, WiringFault},
@@ -25,45 +25,31 @@ use std::sync::Arc;
 
 /// The log in a node under construction.
 #[derive(Default)]
-pub(crate) struct LogPart {
+pub(super) struct LogPart {
     /// The last builder call that added the log.
     call: Option<String>,
     /// The user or a service has asked for the log, so nobody may exchange the replica for one of another group.
     is_shared: bool,
+    may_change_cluster: bool,
     /// The call that added the balancer.
     balancer: Option<String>,
     cluster: Option<u64>,
     zone: Option<String>,
     is_restored: bool,
-    #[cfg(feature = "replicated_log")]
     keeps_limits: bool,
     #[cfg(all(feature = "lab", feature = "replicated_log"))]
     highest_level: Option<u8>,
     #[cfg(feature = "replicated_log")]
     new_group: Option<replicated_log::NewGroup>,
-    #[cfg(any(feature = "documents", feature = "sharing"))]
-    has_every_machine: bool,
 }
 
 impl LogPart {
-    /// Whether a call of [`Node::log_at`] depends on this replica.
-    #[cfg(feature = "ring")]
-    pub(crate) fn is_shared(&self) -> bool {
-        self.is_shared
-    }
-
     /// Whether the node leaves the other members of its directory behind.
-    pub(crate) fn founds_group(&self) -> bool {
+    pub(super) fn founds_group(&self) -> bool {
         #[cfg(feature = "replicated_log")]
         return self.new_group.is_some();
         #[cfg(not(feature = "replicated_log"))]
         false
-    }
-
-    /// Whether the log needs the state machines of services that the node does not run.
-    #[cfg(any(feature = "documents", feature = "sharing"))]
-    pub(crate) fn has_every_machine(&self) -> bool {
-        self.has_every_machine
     }
 }
 
@@ -179,6 +165,26 @@ impl Node {
         self
     }
 
+    /// Returns whether anything depends on this node's replica, besides the service of [`Node::exchangeable_log_at`].
+    pub(crate) fn log_has_other_users(&self) -> bool {
+        let is_of_log = |need: &&str| ["replicated_log", "replicated_map", "delivery.total"].contains(need);
+        self.parts.log.is_shared
+            || self.total.is_some()
+            || self.election.is_some()
+            || self.own.iter().any(|part| part.factory.manifest().requires.iter().any(is_of_log))
+    }
+
+    /// Lets a client move this node into a cluster that was started separately, as the ring's `NODE NEXT` does. The
+    /// program must then act on the service's events, and restart the node: see `nodewright run`.
+    pub(crate) fn allow_cluster_change(&mut self) {
+        self.parts.log.may_change_cluster = true;
+    }
+
+    /// Returns whether [`Node::allow_cluster_change`] was called.
+    pub(crate) fn may_change_cluster(&self) -> bool {
+        self.parts.log.may_change_cluster
+    }
+
     pub(crate) fn has_log(&self) -> bool {
         self.parts.log.call.is_some()
     }
@@ -205,27 +211,16 @@ impl Node {
     }
 
     /// For commands without options for the limits: the defaults must not replace the limits of an existing cluster.
-    #[cfg(all(feature = "cli", feature = "replicated_log"))]
     pub(crate) fn keeps_limits(&mut self) -> &mut Self {
         self.parts.log.keeps_limits = true;
         self
     }
 
     /// Lets the log found a group of its own from its directory. The addresses of the earlier members are ignored.
-    #[cfg(all(feature = "cli", any(feature = "ring", feature = "http")))]
+    #[cfg(feature = "replicated_log")]
     pub(crate) fn founds(&mut self, group: replicated_log::NewGroup) -> &mut Self {
         self.parts.log.new_group = Some(group);
         self
-    }
-
-    /// Runs the log in `dir` with the state machines of all services, but without the services.
-    #[cfg(all(feature = "cli", feature = "replicated_log"))]
-    pub(crate) fn opens_any_log(&mut self, dir: &std::path::Path) -> &mut Self {
-        #[cfg(any(feature = "documents", feature = "sharing"))]
-        {
-            self.parts.log.has_every_machine = true;
-        }
-        self.id_from(dir).keeps_limits().has_replicated_log(dir)
     }
 }
 
@@ -279,7 +274,7 @@ impl Part for LogPart {
 
     /// Every log has the replicated map and the access keys.
     #[cfg(feature = "replicated_log")]
-    fn add_machines(&self, _: &Node, _: Driver, log: replicated_log::Config) -> replicated_log::Config {
+    fn add_machines(&self, _: &Node, log: replicated_log::Config) -> replicated_log::Config {
         log.machine(replicated_map::CHANNEL, || Box::new(MapState::default()))
             .machine(access_keys::CHANNEL, || Box::new(KeyMachine::default()))
     }
@@ -307,7 +302,7 @@ impl Part for LogPart {
             forget_after: Some(node.limits.forget_after).filter(|time| !time.is_zero()),
             ..replicated_log::Config::default()
         };
-        let config = node.parts.iter().fold(config, |log, part| part.add_machines(node, assembly.driver(), log));
+        let config = node.parts.iter().fold(config, |log, part| part.add_machines(node, log));
         assembly.add(Factory::new(move || ReplicatedLog::new(config.clone())), call);
         assembly.add(Factory::new(ReplicatedMap::following_leases), call);
         if let Some(call) = &self.balancer {
@@ -323,7 +318,11 @@ impl Part for LogPart {
         }
     }
 
-    fn add_sources(&self, overview: &mut Composition) {
-        overview.log = self.call.is_some();
+    #[cfg(feature = "replicated_log")]
+    fn add_sources(&self, has: &mut Composition, sources: &mut Sources) {
+        has.log = self.call.is_some();
+        if has.log {
+            sources.probes.extend(super::overview::sources::LOG_PROBES);
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::builder::Node;
 use super::handle::NodeHandle;
-use super::part::{Assembly, Driver, Part};
+use super::part::{Assembly, Part};
 use super::running::Running;
 use crate::base::error::CallError;
 use crate::base::settings::Wrong;
@@ -19,7 +19,7 @@ const NAME_BYTES_MAX: usize = 64;
 
 /// The users' machines in a node under construction.
 #[derive(Default)]
-pub(crate) struct MachinesPart {
+pub(super) struct MachinesPart {
     types: MachineTypes,
     /// The builder call that is adding machines now, unless that is [`CALL`].
     call: Option<&'static str>,
@@ -98,7 +98,7 @@ impl Part for MachinesPart {
     }
 
     /// Every log has the host, so that a node keeps the commands of machines that it lacks.
-    fn add_machines(&self, _: &Node, _: Driver, mut log: replicated_log::Config) -> replicated_log::Config {
+    fn add_machines(&self, _: &Node, mut log: replicated_log::Config) -> replicated_log::Config {
         if let Some(bytes) = self.snapshot_bytes {
             (log.snapshot_bytes, log.segment_bytes) = (bytes, bytes.max(4 << 10));
         }

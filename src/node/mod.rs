@@ -29,7 +29,7 @@
 
 mod ask;
 mod body;
-pub(crate) mod builder;
+mod builder;
 pub mod callback_host;
 mod callback_timer;
 mod callback_watchdog;
@@ -40,13 +40,12 @@ mod closure_slot;
 #[cfg(feature = "replicated_log")]
 pub mod cluster;
 mod compose;
-mod config;
 pub(crate) mod credentials;
 mod error;
 mod full_mesh;
-pub(crate) mod handle;
+mod handle;
 #[cfg(feature = "replicated_log")]
-pub(crate) mod identity;
+mod identity;
 mod join;
 #[cfg(feature = "replicated_log")]
 mod leases;
@@ -70,11 +69,11 @@ mod outgoing_request;
 pub mod overview;
 #[cfg(feature = "pages")]
 mod pages;
-pub(crate) mod part;
+mod part;
 mod peer_directory;
 mod publisher;
 mod receipt;
-pub(crate) mod running;
+mod running;
 mod send_path;
 mod send_route;
 mod send_window;
@@ -92,30 +91,25 @@ pub use crate::component::Peer;
 pub use crate::runtime::transport::Security;
 pub use ask::Ask;
 pub use body::Body;
-#[cfg(feature = "cli")]
 pub(crate) use builder::Guard;
 pub use builder::{LeaderElection, Node};
 #[cfg(feature = "pages")]
 pub use builder::{Pages, Tls};
 pub use callback_host::SlowCallback;
-#[cfg(all(feature = "cli", feature = "ring"))]
 pub(crate) use check::MEMBERS;
 pub use client::NodeClient;
 #[cfg(feature = "cli")]
 pub(crate) use client::are_several_nodes;
 #[cfg(feature = "replicated_log")]
 pub use cluster::ClusterMember;
-pub use config::{Config, ConfigError, config_example};
-#[cfg(feature = "cli")]
-pub(crate) use config::{Wording, with_home};
 pub use error::{SendError, StartError};
 pub use handle::NodeHandle;
-#[cfg(all(feature = "cli", any(feature = "http", feature = "ring")))]
+#[cfg(feature = "replicated_log")]
 pub(crate) use identity::has_group;
 pub use join::{Join, NodeError};
 #[cfg(feature = "replicated_log")]
 pub use leases::Lease;
-#[cfg(all(feature = "cli", feature = "replicated_log"))]
+#[cfg(feature = "replicated_log")]
 pub(crate) use log_files::LogFiles;
 #[cfg(feature = "replicated_log")]
 pub use machine_check::{MachineCheck, check as check_machine};
@@ -136,22 +130,56 @@ pub use sender::NodeSender;
 pub use services::{Responder, TypedRequest};
 pub use start::{BoundNode, start_together};
 
-// The order decides the order of components, of reported mistakes, and of the tables in a configuration file.
-part::parts! {
+// What services are built with, besides the public API. See `part`.
+pub(crate) use builder::{DefaultParts, keys::keys as top_level_keys};
+pub(crate) use compose::listen_text;
+#[cfg(feature = "pages")]
+pub(crate) use pages::{BoundHttpService, HttpService};
+pub(crate) use part::{Assembly, Part, PartId};
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The parts of a node under construction. The node's own parts are fields, because its builder calls change them.
+#[derive(Default)]
+struct Parts {
     log: log_part::LogPart,
     #[cfg(feature = "replicated_log")]
     machines: machines::MachinesPart,
-    #[cfg(feature = "documents")]
-    documents: crate::service::documents::api::DocumentsPart,
     #[cfg(feature = "pages")]
     web: pages::WebPart,
-    #[cfg(feature = "ring")]
-    ring: crate::service::ring::api::RingPart,
-    election: builder::ElectionPart,
-    #[cfg(feature = "stego_service")]
-    stego: crate::service::stego::api::StegoPart,
-    #[cfg(feature = "sharing")]
-    sharing: crate::service::sharing::api::DirectoryPart,
     overview: overview::OverviewPart,
     full_mesh: full_mesh::FullMeshPart,
+    added: AddedParts,
+}
+
+impl Parts {
+    /// Returns all parts, in the order of their ids.
+    fn iter(&self) -> impl Iterator<Item = &dyn Part> {
+        let mut all: Vec<(PartId, &dyn Part)> = vec![
+            (PartId::LOG, &self.log),
+            #[cfg(feature = "replicated_log")]
+            (PartId::MACHINES, &self.machines),
+            #[cfg(feature = "pages")]
+            (PartId::WEB, &self.web),
+            (PartId::ELECTION, &builder::ElectionPart),
+            (PartId::OVERVIEW, &self.overview),
+            (PartId::FULL_MESH, &self.full_mesh),
+        ];
+        for (id, part) in &self.added.0 {
+            all.push((*id, &**part));
+        }
+        all.sort_by_key(|(id, _)| *id);
+        all.into_iter().map(|(_, part)| part)
+    }
+}
+
+/// The parts that services have added. The running node keeps them.
+#[derive(Clone, Default)]
+struct AddedParts(BTreeMap<PartId, Arc<dyn Part>>);
+
+impl AddedParts {
+    fn iter(&self) -> impl Iterator<Item = &Arc<dyn Part>> {
+        self.0.values()
+    }
 }

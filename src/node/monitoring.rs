@@ -16,7 +16,9 @@ impl Running {
     pub(crate) fn probes(&self, certificate: Option<ServerCertificate>) -> Arc<Probes> {
         let node = self.clone();
         let is_trusted = move || certificate.as_ref().and_then(ServerCertificate::refusal).is_none();
-        Probes::new(move || is_trusted() && health::answers_clients(node.handle(), READY_TIMEOUT))
+        Probes::new(move || {
+            is_trusted() && health::answers_clients(node.handle(), &node.node.shared.parts, READY_TIMEOUT)
+        })
     }
 
     /// Returns `None` if the node has no log.
@@ -43,12 +45,8 @@ impl Running {
         figures.extend(
             self.call(crate::protocol::replicated_log::ReadFigures, READY_TIMEOUT).into_iter().flat_map(of_log),
         );
-        #[cfg(feature = "documents")]
-        if let Ok(refused) = self.node_handle().call(crate::service::documents::CountRefusedUploads, READY_TIMEOUT) {
-            let (name, help) =
-                ("documents_uploads_overloaded_total", "Writes above 1 MiB that found their queue full.");
-            figures.push(OwnFigure { name, help, peer: None, value: refused as f64 });
-        }
+        let of_parts = self.node.shared.parts.iter().flat_map(|part| part.metrics(self, READY_TIMEOUT));
+        figures.extend(of_parts.map(|(name, help, value)| OwnFigure { name, help, peer: None, value: value as f64 }));
         figures
     }
 }

@@ -1,15 +1,13 @@
 //! Starts and stops the node's web servers: the page, and the REST API that may share the page's port.
 
 use super::builder::{Node, Pages, Tls};
-use super::part::{Part, Serve, Tables};
+use super::part::{Part, Serve};
 use super::running::Running;
 use super::web_servers::WebServers;
 use crate::base::error::CallError;
 use crate::base::settings::Wrong;
 use crate::component::WiringFault;
 use crate::protocol::overview::{ClusterHistory, CopiesPage, HistorySpan, NodeGauges, Overview};
-#[cfg(feature = "http")]
-use crate::service::documents::api::Http;
 use crate::web::pages::{ClusterPage, ClusterSource, OwnFigure, PageServer, Site, StateLists, TOKEN_FILE, page_token};
 use crate::web::server::listener::PortRules;
 use crate::web::server::origins::WebOrigin;
@@ -20,25 +18,52 @@ use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
 
+/// The HTTP server of a service. The node's page shares its port if both have the same address, and the node's
+/// settings for TLS hold for both.
+pub(crate) trait HttpService: Send + Sync {
+    /// Returns the name of the builder call that adds the server, for error messages.
+    fn builder_call(&self) -> &'static str;
+
+    /// Returns the address to listen on, as it was configured.
+    fn address(&self) -> &str;
+
+    /// Returns the faults that depend on this machine, as [`Part::check_host`] does.
+    fn host_faults(&self, node: &Node) -> Vec<WiringFault>;
+
+    /// Binds the port, before the node starts.
+    fn bind_port(&self, node: &Node) -> Result<Box<dyn BoundHttpService>, Vec<WiringFault>>;
+}
+
+/// An [`HttpService`] that has bound its port but does not serve yet.
+pub(crate) trait BoundHttpService: Send + Sync {
+    fn local_addr(&self) -> io::Result<SocketAddr>;
+
+    /// Returns the token of the server's clients. A page on the same port takes it, unless the page has its own.
+    fn token(&self) -> Option<&BearerToken>;
+
+    /// Starts serving, also the `page` that shares the port. Dropping the result stops the server.
+    fn serve(
+        self: Box<Self>,
+        node: &Running,
+        page: Option<Arc<Site>>,
+        certificate: Option<ServerCertificate>,
+    ) -> io::Result<Box<dyn Send>>;
+}
+
 /// The web servers in a node under construction. They are one part because they may share a port.
 #[derive(Default)]
-pub(crate) struct WebPart {
-    #[cfg(feature = "http")]
-    pub(crate) http: Option<Http>,
-    pub(crate) pages: Option<Pages>,
-    pub(crate) states: StateLists,
-    pub(crate) tls: Option<Tls>,
+pub(super) struct WebPart {
+    service: Option<Box<dyn HttpService>>,
+    pub(super) pages: Option<Pages>,
+    pub(super) states: StateLists,
+    pub(super) tls: Option<Tls>,
     /// The certificate of all ports, once the node has bound them.
-    pub(crate) in_use: Arc<OnceLock<ServerCertificate>>,
+    pub(super) in_use: Arc<OnceLock<ServerCertificate>>,
 }
 
 impl WebPart {
     fn has_server(&self) -> bool {
-        #[cfg(feature = "http")]
-        if self.http.is_some() {
-            return true;
-        }
-        self.pages.is_some()
+        self.service.is_some() || self.pages.is_some()
     }
 
     fn certificate(&self) -> Result<Option<ServerCertificate>, Vec<WiringFault>> {
@@ -51,21 +76,8 @@ impl WebPart {
 }
 
 impl Part for WebPart {
-    fn tables(tables: &mut impl Tables) {
-        #[cfg(feature = "http")]
-        tables.table::<Http>(Node::has_http);
-        tables.table::<Pages>(Node::has_pages);
-        tables.table::<Tls>(Node::has_tls);
-    }
-
-    #[cfg_attr(not(feature = "http"), allow(unused_variables))]
     fn check(&self, node: &Node) -> Vec<Wrong> {
         let mut wrong = Vec::new();
-        #[cfg(feature = "http")]
-        if let Some(http) = self.http.as_ref().filter(|_| !node.parts.documents.is_added()) {
-            let problem = "the HTTP server is for the document store, and this node has none";
-            wrong.push(Wrong::new(format!(".has_http({:?})", http.listen), problem, ".has_documents(\"data\")"));
-        }
         if let Some(tls) = self.tls.as_ref().filter(|_| !self.has_server() && !node.has_port_clients()) {
             let problem = "TLS is for the clients of pages, documents, files and image tasks, and this node has none";
             wrong.push(Wrong::new(format!("Tls::cert({:?})", tls.cert), problem, ".has_pages(\"127.0.0.1:8080\")"));
@@ -79,17 +91,6 @@ impl Part for WebPart {
         wrong
     }
 
-    #[cfg(feature = "http")]
-    fn has_token(&self) -> bool {
-        // The page's token does not count: the page has one in any case, and it opens no data.
-        self.http.as_ref().is_some_and(|http| http.token.is_some() || http.token_file.is_some())
-    }
-
-    #[cfg(feature = "http")]
-    fn lacks_token(&self) -> bool {
-        self.http.is_some() && !self.has_token()
-    }
-
     fn check_host(&self, node: &Node) -> Vec<WiringFault> {
         let mut faults = Vec::new();
         if let Some(address) = node.own_page_address()
@@ -97,13 +98,11 @@ impl Part for WebPart {
         {
             faults = bad_address(address, &error);
         }
-        #[cfg(feature = "http")]
-        faults.extend(node.check_http().err().unwrap_or_default());
+        faults.extend(self.service.iter().flat_map(|service| service.host_faults(node)));
         faults.extend(self.certificate().err().unwrap_or_default());
         if self.tls.is_none() && !node.plain_http && !node.insecure {
             faults.extend(node.own_page_address().and_then(|address| unencrypted("has_pages", address)));
-            #[cfg(feature = "http")]
-            faults.extend(self.http.as_ref().and_then(|http| unencrypted("has_http", &http.listen)));
+            faults.extend(self.service.as_ref().and_then(|it| unencrypted(it.builder_call(), it.address())));
         }
         faults
     }
@@ -118,8 +117,7 @@ impl Part for WebPart {
 struct BoundWebServers {
     certificate: Option<ServerCertificate>,
     page: Option<BoundPage>,
-    #[cfg(feature = "http")]
-    rest: Option<crate::service::documents::api::http_server::BoundHttpServer>,
+    service: Option<Box<dyn BoundHttpService>>,
 }
 
 struct BoundPage {
@@ -151,11 +149,16 @@ fn bad_address(address: &str, error: &io::Error) -> Vec<WiringFault> {
 }
 
 impl Node {
+    /// Adds the HTTP server of a service, in place of an earlier one.
+    pub(crate) fn add_http_service(&mut self, service: impl HttpService + 'static) -> &mut Self {
+        self.parts.web.service = Some(Box::new(service));
+        self
+    }
+
     /// Returns the address of the page, if the page needs a port of its own.
     fn own_page_address(&self) -> Option<&str> {
         let address = &self.parts.web.pages.as_ref()?.listen;
-        #[cfg(feature = "http")]
-        if self.parts.web.http.as_ref().is_some_and(|http| http.listen == *address) {
+        if self.parts.web.service.as_ref().is_some_and(|service| service.address() == address) {
             return None;
         }
         Some(address)
@@ -165,12 +168,11 @@ impl Node {
     /// a name or a translated address.
     fn check_names(&self, certificate: &ServerCertificate) {
         let web = &self.parts.web;
-        let mut addresses: Vec<&String> = self.advertise.iter().collect();
-        addresses.extend(web.pages.iter().flat_map(|pages| pages.hosts.iter().chain([&pages.listen])));
-        #[cfg(feature = "http")]
-        addresses.extend(web.http.iter().map(|http| &http.listen));
-        let host =
-            |it: &String| it.rsplit_once(':').map_or(&**it, |(host, _)| host).trim_matches(['[', ']']).to_owned();
+        let mut addresses: Vec<&str> = self.advertise.as_deref().into_iter().collect();
+        addresses
+            .extend(web.pages.iter().flat_map(|pages| pages.hosts.iter().chain([&pages.listen])).map(String::as_str));
+        addresses.extend(web.service.iter().map(|service| service.address()));
+        let host = |it: &str| it.rsplit_once(':').map_or(it, |(host, _)| host).trim_matches(['[', ']']).to_owned();
         let is_wildcard = |host: &String| host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
         let hosts: Vec<String> = addresses.into_iter().map(host).filter(|host| !is_wildcard(host)).collect();
         if let Some(host) = hosts.first().filter(|_| !hosts.iter().any(|host| certificate.names(host))) {
@@ -204,8 +206,7 @@ impl Node {
         Ok(BoundWebServers {
             certificate,
             page,
-            #[cfg(feature = "http")]
-            rest: self.bind_http()?,
+            service: self.parts.web.service.as_ref().map(|service| service.bind_port(self)).transpose()?,
         })
     }
 }
@@ -235,15 +236,13 @@ impl BoundWebServers {
             let server = servers.page.insert(PageServer::start(listener, site.clone(), rules)?);
             servers.site = Some((site, server.local_addr()));
         }
-        #[cfg(feature = "http")]
-        if let Some(mut rest) = self.rest {
-            if let Some(page) = self.page {
-                let site = page.site(node, rest.options.token.as_ref())?;
-                servers.site = Some((site.clone(), rest.listener.local_addr()?));
-                rest.options.site = Some(site);
+        if let Some(service) = self.service {
+            let address = service.local_addr()?;
+            let site = self.page.map(|page| page.site(node, service.token())).transpose()?;
+            if let Some(site) = &site {
+                servers.site = Some((site.clone(), address));
             }
-            rest.options.certificate = self.certificate;
-            servers.rest = Some(rest.serve(node)?);
+            servers.service = Some((service.serve(node, site, self.certificate)?, address));
         }
         *node.web_servers() = servers;
         Ok(())
@@ -267,12 +266,17 @@ impl Running {
         if self.web_servers().is_tls { "https" } else { "http" }
     }
 
-    pub(crate) fn web_servers(&self) -> MutexGuard<'_, WebServers> {
+    /// Returns the address of the node's [`HttpService`], while it serves.
+    pub(crate) fn http_service_addr(&self) -> Option<SocketAddr> {
+        self.web_servers().service.as_ref().map(|(_, address)| *address)
+    }
+
+    fn web_servers(&self) -> MutexGuard<'_, WebServers> {
         self.node.serving.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stops accepting requests. Requests in progress get a grace period to finish.
-    pub(crate) fn stop_web_servers(&self) {
+    pub(super) fn stop_web_servers(&self) {
         // The lock is released before the wait for the requests.
         let servers = std::mem::take(&mut *self.web_servers());
         drop(servers);
@@ -312,27 +316,7 @@ impl ClusterSource for Running {
         Some(Running::probes(self, None))
     }
 
-    #[cfg(feature = "sharing")]
     fn sharing(&self) -> Vec<(&'static str, u64)> {
-        use crate::protocol::replicated_log::{Consistency, Query};
-        use crate::service::sharing::directory::{CHANNEL, DirectoryCounts, DirectoryQuery};
-        let query = crate::service::sharing::secret::encode(&DirectoryQuery::Counts).into();
-        let answer = self
-            .call(Query { channel: CHANNEL, query, level: Consistency::Stale }, std::time::Duration::from_millis(200));
-        // Some nodes have the directory's state although they serve no peers.
-        let counts = answer.ok().and_then(|answer| postcard::from_bytes::<DirectoryCounts>(&answer.reply).ok());
-        counts.filter(|counts| counts.people > 0).map_or_else(Vec::new, |counts| {
-            vec![
-                ("People", counts.people),
-                ("Pictures", counts.pictures),
-                ("Waiting requests", counts.waiting_requests),
-                ("Open grants", counts.open_grants),
-            ]
-        })
-    }
-
-    #[cfg(not(feature = "sharing"))]
-    fn sharing(&self) -> Vec<(&'static str, u64)> {
-        Vec::new()
+        self.node.shared.parts.iter().flat_map(|part| part.sharing_counts(self)).collect()
     }
 }

@@ -1,33 +1,44 @@
-//! What a service contributes to a node, and when the node asks for it.
+//! How a service joins a node.
 //!
-//! To add a service, write one file with its settings, its `has_X` call and a [`Part`]. Then add one line to `parts!`
-//! in `mod.rs`. Every node has a value of every part: the default value contributes nothing, and `has_X` fills it
-//! through `self.parts`. A service on the replicated log also calls `Node::log_at`.
+//! The node imports no service. A service's builder call `has_X` passes a [`Part`] to [`Node::add_part`], and all that
+//! the node needs to know about the service is a method of that trait. The log, the web servers, the election and the
+//! overview are parts, too.
+//!
+//! Besides the public builder calls, a service can use these:
+//!
+//! | purpose | methods of [`Node`] |
+//! |---|---|
+//! | adding itself; finding a service that it is built on | `add_part`, `has_part` |
+//! | the replicated log | `log_at`, `exchangeable_log_at`, `log_has_other_users`, `may_change_cluster` |
+//! | clients on the node's port | `client_access`, `own_token`, `client_address`, `on_built_in_service` |
+//! | an HTTP server of its own | `add_http_service` |
+//! | shared resources | `needs_workers`, `elects_leader` |
 
 use super::builder::Node;
 use super::callback_host::NodeState;
+#[cfg(feature = "replicated_log")]
+use super::cluster::FileStore;
 use super::running::Running;
 use super::stats::StatsCollector;
-use crate::base::settings::{Section, Wrong};
-#[cfg(any(feature = "documents", feature = "ring"))]
+use crate::base::error::{CallError, Effect};
+use crate::base::settings::Wrong;
 use crate::base::time::Time;
-use crate::component::{RequestedComponent, WiringFault};
-use crate::protocol::overview::Composition;
+use crate::component::{Factory, RequestedComponent, Waiter, WiringFault};
+use crate::protocol::overview::{Composition, Sources};
 #[cfg(feature = "replicated_log")]
 use crate::protocol::replicated_log;
-use crate::protocol::request;
+use crate::protocol::request::{self, Request};
+use crate::runtime::Handle;
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-/// A service in a node under construction. The node calls each method on all parts, in the order of `parts!`.
+/// What a service contributes to a node. Each method has a default that contributes nothing.
 ///
-/// A node may be composed several times, for example for its plan and for its start. So the methods change nothing.
-pub(crate) trait Part {
-    /// Names the part's tables in a configuration file.
-    fn tables(_tables: &mut impl Tables)
-    where
-        Self: Sized,
-    {
-    }
+/// The node calls a method on all its parts, in the order of their [`PartId`]s. A node may be composed several times,
+/// for example for its plan and for its start, so the methods change nothing.
+pub(crate) trait Part: Send + Sync {
+    // Checks, before the start
 
     /// Returns all settings that cannot be used, alone or with the rest of the node.
     fn check(&self, _node: &Node) -> Vec<Wrong> {
@@ -40,6 +51,13 @@ pub(crate) trait Part {
         Vec::new()
     }
 
+    /// Returns why the node must not join a cluster for the first time with the data in `dir`.
+    fn objection_to_joining(&self, _dir: &Path) -> Option<String> {
+        None
+    }
+
+    // Clients
+
     /// Returns whether the part's settings name a token for its clients.
     fn has_token(&self) -> bool {
         false
@@ -50,14 +68,27 @@ pub(crate) trait Part {
         false
     }
 
-    /// Returns why the node must not join a group for the first time with the data in `dir`.
-    fn objection_to_joining(&self, _dir: &Path) -> Option<String> {
+    /// Returns the mistake to report if a guarded node finds no token for this part. `None` means that the part has a
+    /// token, or can run without one by admitting only access keys.
+    fn missing_token(&self) -> Option<Wrong> {
         None
     }
 
+    /// Returns whether the part stores the data of strangers. The node then trusts no client for being on this machine.
+    fn serves_strangers(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the part's clients connect to the node's own port, and may use TLS there.
+    fn has_port_clients(&self) -> bool {
+        false
+    }
+
+    // Composition
+
     /// Adds the part's state machines. Called only if the node has a log.
     #[cfg(feature = "replicated_log")]
-    fn add_machines(&self, _node: &Node, _driver: Driver, log: replicated_log::Config) -> replicated_log::Config {
+    fn add_machines(&self, _node: &Node, log: replicated_log::Config) -> replicated_log::Config {
         log
     }
 
@@ -69,22 +100,117 @@ pub(crate) trait Part {
         routes
     }
 
-    /// Tells the overview that the service exists, so that the overview asks the service's sources.
-    fn add_sources(&self, _overview: &mut Composition) {}
+    /// Tells the overview that the service exists, and adds the calls with which the overview reads its state.
+    fn add_sources(&self, _has: &mut Composition, _sources: &mut Sources) {}
+
+    /// Returns the most bytes that the part's settings let `component` take. The plan shows the sum over all parts, in
+    /// place of the figure in the component's manifest.
+    fn memory_ceiling(&self, _component: &str) -> Option<u64> {
+        None
+    }
 
     /// Binds the part's own ports before the node starts.
     fn bind(&self, _node: &Node) -> Result<Option<Serve>, Vec<WiringFault>> {
         Ok(None)
+    }
+
+    // The running node. Only the parts of `Node::add_part` get these calls, which may block.
+
+    /// Returns why the node must not count as ready yet, with the operator's next step. Called once the log is ready.
+    fn readiness_problem(&self, _node: &Handle, _timeout: Duration) -> Option<String> {
+        None
+    }
+
+    /// Returns metrics for the node's page. Each has a name without `nodewright_`, a sentence of help, and its value.
+    fn metrics(&self, _node: &Running, _timeout: Duration) -> Vec<(&'static str, &'static str, u64)> {
+        Vec::new()
+    }
+
+    /// Returns the rows of the section *Picture sharing* on the node's page. They are not in the overview, whose
+    /// reports cannot gain fields.
+    fn sharing_counts(&self, _node: &Running) -> Vec<(&'static str, u64)> {
+        Vec::new()
+    }
+
+    /// Drops state that is no longer needed, before `nodewright cluster` compacts the log.
+    fn before_compaction(&self, _node: &Running, _timeout: Duration) -> Result<(), CallError> {
+        Ok(())
+    }
+
+    /// Returns the files that the part stores outside of the log. Removals and backups must take care of them.
+    #[cfg(feature = "replicated_log")]
+    fn file_store(&self) -> Option<&dyn FileStore> {
+        None
+    }
+}
+
+/// Names a part, and fixes its position among the parts of a node, whatever the order of the builder calls.
+///
+/// The position decides the order of components and of reported mistakes. Simulator traces depend on the order of
+/// components, so an existing part keeps its place. A service picks a number between those of the constants below.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct PartId {
+    position: u8,
+    name: &'static str,
+}
+
+impl PartId {
+    pub(super) const LOG: Self = Self::new(10, "log");
+    pub(super) const MACHINES: Self = Self::new(20, "machines");
+    pub(super) const WEB: Self = Self::new(40, "web");
+    pub(super) const ELECTION: Self = Self::new(60, "election");
+    pub(super) const OVERVIEW: Self = Self::new(200, "overview");
+    pub(super) const FULL_MESH: Self = Self::new(210, "full_mesh");
+
+    pub(crate) const fn new(position: u8, name: &'static str) -> Self {
+        PartId { position, name }
     }
 }
 
 /// Starts to serve on the ports of [`Part::bind`], once the node runs.
 pub(crate) type Serve = Box<dyn FnOnce(&Running) -> std::io::Result<()> + Send + Sync>;
 
-/// Visits the tables of a configuration file.
-pub(crate) trait Tables {
-    /// `add` is the builder call that takes the settings of the table.
-    fn table<S: Section + Default>(&mut self, add: fn(&mut Node, S) -> &mut Node);
+impl Node {
+    /// Adds a part, in place of an earlier one with this id.
+    pub(crate) fn add_part(&mut self, id: PartId, part: impl Part + 'static) -> &mut Self {
+        self.parts.added.0.insert(id, Arc::new(part));
+        self
+    }
+
+    /// Returns whether [`Node::add_part`] was called with this id. The answer is final only in the methods of [`Part`].
+    pub(crate) fn has_part(&self, id: PartId) -> bool {
+        self.parts.added.0.contains_key(&id)
+    }
+
+    /// Returns the address at which clients reach the node. It is set when the node has bound its port.
+    pub(crate) fn client_address(&self) -> Arc<OnceLock<String>> {
+        self.reached_at.clone()
+    }
+
+    /// Raises the number of [workers](Node::workers) to at least `count`.
+    pub(crate) fn needs_workers(&mut self, count: usize) {
+        self.limits.workers = self.limits.workers.max(count);
+    }
+
+    /// Returns whether [`Node::has_election`] was called.
+    pub(crate) fn elects_leader(&self) -> bool {
+        self.election.is_some()
+    }
+
+    /// Adds a named service whose handler uses the running node, and whose errors state their effect. The [`Waiter`]
+    /// shows whether the client is still there. Returns false if the name has a handler already, which then stays.
+    #[must_use]
+    pub(crate) fn on_built_in_service(
+        &mut self,
+        name: &str,
+        handle: impl Fn(&Running, &Request, &Waiter) -> Result<Vec<u8>, (Effect, String)> + Send + Sync + 'static,
+    ) -> bool {
+        let node = self.later.clone();
+        let handler = move |request: &Request, client: &Waiter| {
+            handle(node.get().ok_or_else(|| (Effect::NotDone, "the node is starting".to_owned()))?, request, client)
+        };
+        self.handlers.on_raw_service(name, handler).is_ok()
+    }
 }
 
 /// What will run the components.
@@ -96,7 +222,6 @@ pub(crate) enum Driver {
     Simulator,
 }
 
-#[cfg(any(feature = "documents", feature = "ring"))]
 impl Driver {
     /// Returns the wall clock, in milliseconds since 1970. In the simulator, virtual time begins in 1970.
     pub(crate) fn wall_ms(self) -> fn(Time) -> u64 {
@@ -117,7 +242,7 @@ pub(crate) struct Assembly<'a> {
 }
 
 impl<'a> Assembly<'a> {
-    pub(crate) fn new(driver: Driver, shared: &'a NodeState, stats: &'a StatsCollector) -> Self {
+    pub(super) fn new(driver: Driver, shared: &'a NodeState, stats: &'a StatsCollector) -> Self {
         Assembly { driver, shared, stats, services: Vec::new(), last: Vec::new() }
     }
 
@@ -125,17 +250,16 @@ impl<'a> Assembly<'a> {
         self.driver
     }
 
-    pub(crate) fn shared(&self) -> &NodeState {
+    pub(super) fn shared(&self) -> &NodeState {
         self.shared
     }
 
-    pub(crate) fn stats(&self) -> &StatsCollector {
+    pub(super) fn stats(&self) -> &StatsCollector {
         self.stats
     }
 
     /// Adds a component before the election, the clocks and the user's components.
-    #[cfg(feature = "replicated_log")]
-    pub(crate) fn add(&mut self, factory: crate::component::Factory, call: &str) {
+    pub(crate) fn add(&mut self, factory: Factory, call: &str) {
         self.services.push(RequestedComponent::new(factory, call));
     }
 
@@ -145,37 +269,14 @@ impl<'a> Assembly<'a> {
     }
 
     /// Returns all components, with `between` in its place.
-    pub(crate) fn around(self, between: Vec<RequestedComponent>) -> impl Iterator<Item = RequestedComponent> + use<> {
+    pub(super) fn around(self, between: Vec<RequestedComponent>) -> impl Iterator<Item = RequestedComponent> + use<> {
         self.services.into_iter().chain(between).chain(self.last)
     }
 }
 
-/// Defines `Parts` with one field for each part. The order of the fields is the order of the calls.
-macro_rules! parts {
-    ($($(#[$gate:meta])* $name:ident: $part:ty,)*) => {
-        /// The parts of a node under construction.
-        #[derive(Default)]
-        pub(crate) struct Parts {
-            $($(#[$gate])* pub(crate) $name: $part,)*
-        }
-
-        impl Parts {
-            fn iter(&self) -> impl Iterator<Item = &dyn part::Part> {
-                [$($(#[$gate])* (&self.$name as &dyn part::Part),)*].into_iter()
-            }
-
-            fn tables(tables: &mut impl part::Tables) {
-                $($(#[$gate])* <$part as part::Part>::tables(tables);)*
-            }
-        }
-    };
-}
-pub(crate) use parts;
-
-#[cfg(all(test, feature = "sharing"))]
+#[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[test]
     fn only_the_simulator_takes_the_date_from_the_virtual_time() {

@@ -32,7 +32,6 @@ pub struct BoundNode {
     reached_at: std::sync::Arc<std::sync::OnceLock<String>>,
     /// The servers of the parts, with their own ports.
     servers: Vec<Serve>,
-    #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only commands ask"))]
     has_own_token: bool,
 }
 
@@ -135,7 +134,6 @@ impl BoundNode {
     }
 
     /// Returns whether clients need the token in the node's directory.
-    #[cfg(feature = "cli")]
     pub(crate) fn has_own_token(&self) -> bool {
         self.has_own_token
     }

@@ -39,7 +39,7 @@ impl StatsScope {
 /// Collects statistics from outside the components. Needs the runtime's handle, which is missing in the simulator
 /// and before the start.
 #[derive(Clone)]
-pub(crate) struct StatsCollector {
+pub(super) struct StatsCollector {
     name: Arc<str>,
     shared: Arc<NodeState>,
     handle: Arc<OnceLock<Handle>>,
@@ -77,7 +77,8 @@ impl StatsCollector {
             // The reason must still reach the caller. Other callers share this answer, so the wait has a limit.
             let timeout = (timeout * 2 / 3).min(PEER_TIMEOUT);
             let refusal = self.certificate.get().and_then(ServerCertificate::refusal);
-            stats["obstacle"] = refusal.or_else(|| super::overview::health::obstacle(handle, timeout)).into();
+            stats["obstacle"] =
+                refusal.or_else(|| super::overview::health::obstacle(handle, &self.shared.parts, timeout)).into();
         }
         HandlerReply::Done(Bytes::from(stats.to_string()))
     }

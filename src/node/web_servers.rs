@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 /// Dropping this value stops the servers.
 #[derive(Default)]
-pub(crate) struct WebServers {
+pub(super) struct WebServers {
     /// The page with its address, on either of the two servers.
-    pub(crate) site: Option<(Arc<Site>, SocketAddr)>,
-    pub(crate) is_tls: bool,
-    pub(crate) page: Option<PageServer>,
-    #[cfg(feature = "http")]
-    pub(crate) rest: Option<crate::service::documents::http::HttpServer>,
+    pub(super) site: Option<(Arc<Site>, SocketAddr)>,
+    pub(super) is_tls: bool,
+    pub(super) page: Option<PageServer>,
+    /// The server of the [`HttpService`](super::HttpService), with its address.
+    pub(super) service: Option<(Box<dyn Send>, SocketAddr)>,
 }

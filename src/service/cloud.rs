@@ -94,15 +94,17 @@ impl Node {
     /// Adds only the named services.
     pub(crate) fn has_cloud_services(&mut self) -> &mut Self {
         for (name, parameters, serve) in SERVICES {
-            let node = self.later.clone();
-            let handler = move |request: &Request, client: &Waiter| {
+            let handler = move |node: &Running, request: &Request, client: &Waiter| {
                 check_parameters(request, parameters)?;
-                let node = node.get().ok_or_else(|| refused("the node is starting"))?;
                 let documents = node.node_handle().on_behalf_of(client).documents().timeout(request.timeout);
                 serve(&Serving { node, documents }, request)
             };
-            if self.handlers.on_abandonable_service(name, handler).is_err() {
-                self.bad(".has_cloud(..)", format!("the service '{name}' exists already"), "rename your own service");
+            if !self.on_built_in_service(name, handler) {
+                self.reject(
+                    ".has_cloud(..)",
+                    format!("the service '{name}' exists already"),
+                    "rename your own service",
+                );
             }
         }
         self

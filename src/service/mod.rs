@@ -1,10 +1,17 @@
-//! Services built on the protocols. Services never import each other; shared code belongs in
-//! [`protocol`](crate::protocol).
+//! The services. Each has one folder with its pure core, its builder call and handles (`api`), and its servers and clients.
+//!
+//! A service stands above the node, and joins it as a [`Part`](crate::node::Part). It imports another service only if it
+//! is built on that service: `sharing` on `ring` and `stego`, and `cloud` on all. What several services need belongs in
+//! a lower layer.
+//!
+//! Only this file, `config` (configuration files) and `extensions` (the node's methods for actors and topics) know
+//! which services exist.
 
 #[cfg(feature = "actors")]
 pub mod actor;
 #[cfg(feature = "cloud")]
 pub mod cloud;
+pub mod config;
 #[cfg(feature = "documents")]
 pub mod documents;
 #[cfg(not(as_command))]
@@ -17,3 +24,46 @@ pub mod sharing;
 pub mod stego;
 #[cfg(not(as_command))]
 pub mod topic;
+
+use crate::node::{DefaultParts, Node};
+#[cfg(all(feature = "lab", feature = "cloud"))]
+use crate::protocol::overview::{Composition, Sources};
+
+impl DefaultParts for Node {
+    fn add_default_parts(&mut self) {
+        #[cfg(feature = "ring")]
+        ring::api::add_catalog(self);
+    }
+}
+
+#[cfg(feature = "replicated_log")]
+impl Node {
+    /// Runs the log in `dir` with the state machines of all services, but without the services. Commands use this to
+    /// open the directory of a stopped node, whatever that node has run.
+    pub(crate) fn opens_any_log(&mut self, dir: &std::path::Path) -> &mut Self {
+        #[cfg(feature = "documents")]
+        documents::api::add_state_machine(self);
+        #[cfg(feature = "sharing")]
+        sharing::api::add_state_machine(self);
+        self.id_from(dir).keeps_limits().has_replicated_log(dir)
+    }
+}
+
+/// Returns the overview's calls to the services in `has`, for scenarios that compose their stacks without a [`Node`].
+#[cfg(all(feature = "lab", feature = "cloud"))]
+pub fn overview_sources(has: &Composition) -> Sources {
+    let mut sources = Sources::default();
+    if has.log {
+        sources.probes.extend(crate::node::overview::sources::LOG_PROBES);
+    }
+    if has.documents {
+        sources.probes.push(documents::api::probe_collections);
+    }
+    if has.files {
+        ring::api::overview::add_sources(&mut sources);
+    }
+    if has.tasks {
+        sources.probes.push(stego::api::probe_tasks);
+    }
+    sources
+}

@@ -98,6 +98,6 @@ fn unsafe_and_malformed_origins_are_refused_at_the_start() {
 
     let config = format!("name = 'a'\ndocuments.dir = '{}'\nhttp.listen = '127.0.0.1:0'", dir.path("store"));
     let variable = ("NODEWRIGHT_HTTP_ALLOW_ORIGINS".into(), "https://app.example,*".into());
-    let mut node = nodewright::node::Config::parse(&config, "a.toml").with_variables([variable], &[]).node().unwrap();
+    let mut node = nodewright::Config::parse(&config, "a.toml").with_variables([variable], &[]).node().unwrap();
     assert!(node.start().expect_err("it is refused").to_string().contains("needs a token"));
 }

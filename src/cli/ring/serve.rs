@@ -105,7 +105,7 @@ pub(super) fn run_joining(args: &Args, members: &[String], terminal: &Terminal) 
     let mut server = Server::of_service(config)?;
     let (mut token_of_others, mut joins) = (None, None);
     if args.may_join {
-        server.node.ring_may_join();
+        server.node.allow_cluster_change();
         server.node.guard(Guard::WithToken);
         token_of_others = token(token_file.as_ref())?;
     }

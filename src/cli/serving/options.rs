@@ -4,7 +4,7 @@ use crate::cli::CliError;
 #[cfg(feature = "pages")]
 use crate::cli::tls::ServerTlsArgs;
 use crate::cli::values::duration;
-use crate::node::Config;
+use crate::service::config::Config;
 use std::path::PathBuf;
 use std::time::Duration;
 

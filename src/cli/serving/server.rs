@@ -6,7 +6,8 @@ use crate::cli::CliError;
 use crate::cli::store_folder::{FolderClaim, Layout};
 use crate::component::Plan;
 use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
-use crate::node::{Config, Guard, Node, Running, StartError, Wording};
+use crate::node::{Guard, Node, Running, StartError};
+use crate::service::config::{Config, Wording};
 use std::path::{Path, PathBuf};
 
 pub(in crate::cli) struct Server {

@@ -3,7 +3,7 @@
 use super::schedule::Schedule;
 use crate::cli::output_file::folder_of;
 use crate::cli::{CliError, store_folder};
-use crate::node::Config;
+use crate::service::config::Config;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};

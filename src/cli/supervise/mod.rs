@@ -55,7 +55,7 @@ pub fn node_command() -> io::Result<Command> {
 /// otherwise rely on a setting, such as a token, that has no effect.
 #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
 pub(super) fn refuse_node_variables() -> Result<(), super::CliError> {
-    let mut ignored = crate::node::Config::variables(&super::serving::OTHER_VARIABLES);
+    let mut ignored = crate::service::config::Config::variables(&super::serving::OTHER_VARIABLES);
     ignored.retain(|name| !INHERITED.contains(&name.as_str()));
     if ignored.is_empty() {
         return Ok(());

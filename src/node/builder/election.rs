@@ -1,6 +1,6 @@
 //! The election of a leader: its settings, and the call that adds it to a node.
 
-use super::super::part::{Part, Tables};
+use super::super::part::Part;
 use super::Node;
 use crate::base::settings::{Setting, Wrong, settings};
 use crate::component::{Factory, RequestedComponent};
@@ -114,15 +114,10 @@ impl Node {
     }
 }
 
-/// The table and the checks of the election. The settings are in the node, because services read them.
-#[derive(Default)]
-pub(crate) struct ElectionPart;
+/// The checks of the election. Its settings are in the node, because other parts read them.
+pub(in crate::node) struct ElectionPart;
 
 impl Part for ElectionPart {
-    fn tables(tables: &mut impl Tables) {
-        tables.table::<LeaderElection>(Node::has_election);
-    }
-
     fn check(&self, node: &Node) -> Vec<Wrong> {
         let (mut wrong, config) = (Vec::new(), node.election_config());
         if let Some(problem) = config.fault() {

@@ -31,7 +31,7 @@ macro_rules! calls {
 }
 
 /// All keys outside of tables, in the order of the example file.
-pub(in crate::node) fn keys() -> impl Iterator<Item = &'static Key<Node>> {
+pub(crate) fn keys() -> impl Iterator<Item = &'static Key<Node>> {
     CALLS.iter().chain(LIMITS)
 }
 

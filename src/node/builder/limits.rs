@@ -10,7 +10,7 @@ macro_rules! limits {
     ($($(#[doc = $about:literal])+ $key:ident: $type:ty = $default:expr;)*) => {
         /// The limits and times of a node.
         #[derive(Clone, Debug)]
-        pub(crate) struct Limits { $(pub(crate) $key: $type,)* }
+        pub(in crate::node) struct Limits { $(pub(in crate::node) $key: $type,)* }
 
         impl Default for Limits {
             fn default() -> Self {
@@ -28,7 +28,7 @@ macro_rules! limits {
             )*
         }
 
-        pub(crate) const LIMITS: &[Key<Node>] =
+        pub(in crate::node) const LIMITS: &[Key<Node>] =
             &[$(key! { [$($about)+] $key: $type, "", |node| node.limits.$key }),*];
     };
 }
@@ -71,7 +71,7 @@ limits! {
 
 impl Limits {
     /// Returns all values that cannot be used.
-    pub(crate) fn check(&self) -> Vec<Wrong> {
+    pub(in crate::node) fn check(&self) -> Vec<Wrong> {
         let mut wrong: Vec<_> = [
             ("unstable_bytes_max", self.unstable_bytes_max, 64 << 10),
             ("window_bytes", self.window_bytes, 64 << 10),

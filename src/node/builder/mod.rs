@@ -2,7 +2,7 @@
 
 mod closures;
 mod election;
-pub(crate) mod keys;
+pub(in crate::node) mod keys;
 mod limits;
 mod links;
 #[cfg(feature = "pages")]
@@ -63,53 +63,60 @@ use std::sync::{Arc, OnceLock};
 /// # Ok::<(), nodewright::StartError>(())
 /// ```
 pub struct Node {
-    pub(crate) name: String,
-    pub(crate) id: Option<NodeId>,
-    pub(crate) port: u16,
-    pub(crate) most_peers: usize,
-    pub(crate) listen: Option<String>,
-    pub(crate) advertise: Option<String>,
-    pub(crate) secret: Option<Secret>,
-    pub(crate) key_file: Option<PathBuf>,
-    pub(crate) allowed_keys: Option<BTreeSet<PublicKey>>,
-    pub(crate) pinned_keys: Vec<(String, PublicKey)>,
-    pub(crate) insecure: bool,
-    pub(crate) plain_http: bool,
-    pub(crate) guard: Guard,
-    pub(crate) own_token: Option<OwnToken>,
-    pub(crate) peers: Vec<PeerAddr>,
-    pub(crate) joins: Vec<PeerAddr>,
-    pub(crate) dir: Option<PathBuf>,
-    pub(crate) dir_unchanged: bool,
-    pub(crate) trace: Option<PathBuf>,
-    pub(crate) detectors: Vec<(failure_detector::Config, String)>,
-    pub(crate) assume_synchrony: bool,
-    pub(crate) deliveries: Vec<(Delivery, String)>,
+    pub(in crate::node) name: String,
+    pub(in crate::node) id: Option<NodeId>,
+    pub(in crate::node) port: u16,
+    pub(in crate::node) most_peers: usize,
+    pub(in crate::node) listen: Option<String>,
+    pub(in crate::node) advertise: Option<String>,
+    pub(in crate::node) secret: Option<Secret>,
+    pub(in crate::node) key_file: Option<PathBuf>,
+    pub(in crate::node) allowed_keys: Option<BTreeSet<PublicKey>>,
+    pub(in crate::node) pinned_keys: Vec<(String, PublicKey)>,
+    pub(in crate::node) insecure: bool,
+    pub(in crate::node) plain_http: bool,
+    pub(in crate::node) guard: Guard,
+    pub(in crate::node) own_token: Option<OwnToken>,
+    pub(in crate::node) peers: Vec<PeerAddr>,
+    pub(in crate::node) joins: Vec<PeerAddr>,
+    pub(in crate::node) dir: Option<PathBuf>,
+    pub(in crate::node) dir_unchanged: bool,
+    pub(in crate::node) trace: Option<PathBuf>,
+    pub(in crate::node) detectors: Vec<(failure_detector::Config, String)>,
+    pub(in crate::node) assume_synchrony: bool,
+    pub(in crate::node) deliveries: Vec<(Delivery, String)>,
     /// The builder call that requested total order.
-    pub(crate) total: Option<String>,
+    pub(in crate::node) total: Option<String>,
     /// The services, each with its settings.
-    pub(crate) parts: Parts,
-    pub(crate) election: Option<(LeaderElection, String)>,
-    pub(crate) lamport_clock: bool,
-    pub(crate) vector_clock: bool,
-    pub(crate) own: Vec<RequestedComponent>,
-    pub(crate) callbacks: Callbacks,
-    pub(crate) sender: NodeSender,
-    pub(crate) later: LaterRunning,
-    pub(crate) binding: HandleBinding,
-    pub(crate) handlers: Handlers,
-    pub(crate) before_leave: Vec<LeaveStep>,
-    pub(crate) limits: Limits,
+    pub(in crate::node) parts: Parts,
+    pub(in crate::node) election: Option<(LeaderElection, String)>,
+    pub(in crate::node) lamport_clock: bool,
+    pub(in crate::node) vector_clock: bool,
+    pub(in crate::node) own: Vec<RequestedComponent>,
+    pub(in crate::node) callbacks: Callbacks,
+    pub(in crate::node) sender: NodeSender,
+    pub(in crate::node) later: LaterRunning,
+    pub(in crate::node) binding: HandleBinding,
+    pub(in crate::node) handlers: Handlers,
+    pub(in crate::node) before_leave: Vec<LeaveStep>,
+    pub(in crate::node) limits: Limits,
     /// Where clients reach the node's services, as soon as its port is known.
-    pub(crate) reached_at: Arc<OnceLock<String>>,
+    pub(in crate::node) reached_at: Arc<OnceLock<String>>,
     /// Number of nodes in `start_together`. The plan is made before their addresses are known.
-    pub(crate) started_together: usize,
-    pub(crate) faults: Vec<WiringFault>,
+    pub(in crate::node) started_together: usize,
+    pub(in crate::node) faults: Vec<WiringFault>,
+}
+
+/// Adds the parts that each node has, although no builder call asks for them.
+///
+/// Nodes with and without a service may share one log, so each replica may need that service's state machine. `node`
+/// imports no service, so the module `service` implements this trait for [`Node`].
+pub(crate) trait DefaultParts {
+    fn add_default_parts(&mut self);
 }
 
 /// When a node demands credentials. [`Node::insecure`] overrides this.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[cfg_attr(not(all(feature = "cli", feature = "cloud")), allow(dead_code, reason = "only the commands choose"))]
 pub(crate) enum Guard {
     /// If it has a secret or a token. This is the rule for programs, whose tests start nodes without any setup.
     WithCredentials,
@@ -121,15 +128,15 @@ pub(crate) enum Guard {
 }
 
 /// The token of all services whose settings name none.
-pub(crate) struct OwnToken {
-    pub(crate) text: String,
+pub(in crate::node) struct OwnToken {
+    pub(in crate::node) text: String,
     /// The file to write when the node starts, if the token is new.
-    pub(crate) new_file: Option<PathBuf>,
+    pub(in crate::node) new_file: Option<PathBuf>,
 }
 
 /// Where the cluster secret comes from.
 #[derive(Clone)]
-pub(crate) enum Secret {
+pub(in crate::node) enum Secret {
     File(PathBuf),
     Given(ClusterSecret),
     /// Made by this process for its own nodes. Neither the secret nor the node's key is stored.
@@ -193,6 +200,7 @@ impl Node {
         if let Some(problem) = name_fault(&node.name) {
             node.bad(format!("Node::new({:?}, ..)", node.name), problem, "Node::new(\"alpha\", 8888, 5)");
         }
+        node.add_default_parts();
         node
     }
 
@@ -207,7 +215,7 @@ impl Node {
     }
 
     /// Records an invalid value, to be reported when the node is planned or started.
-    pub(crate) fn bad(&mut self, call: impl Into<String>, problem: impl Display, fix: impl Into<String>) {
+    pub(in crate::node) fn bad(&mut self, call: impl Into<String>, problem: impl Display, fix: impl Into<String>) {
         let (call, problem, fix) = (call.into(), problem.to_string(), fix.into());
         self.faults.push(WiringFault::BadValue { call, problem, fix });
     }
@@ -245,12 +253,28 @@ impl Node {
     }
 
     /// Returns the deliveries that were requested explicitly.
-    pub(crate) fn asked_deliveries(&self) -> Vec<Delivery> {
+    pub(in crate::node) fn asked_deliveries(&self) -> Vec<Delivery> {
         self.deliveries.iter().map(|(delivery, _)| *delivery).collect()
     }
 
-    pub(crate) fn app_manifest(&self) -> Manifest {
+    pub(in crate::node) fn app_manifest(&self) -> Manifest {
         self.callbacks.manifest(&self.asked_deliveries())
+    }
+}
+
+/// Private settings of a node, for the tests of configuration files.
+#[cfg(test)]
+impl Node {
+    pub(crate) fn port_and_peer_count(&self) -> (u16, usize) {
+        (self.port, self.peers.len())
+    }
+
+    pub(crate) fn detector_calls(&self) -> Vec<String> {
+        self.detectors.iter().map(|(_, call)| call.clone()).collect()
+    }
+
+    pub(crate) fn configured_window_bytes(&self) -> u64 {
+        self.limits.window_bytes
     }
 }
 

@@ -38,8 +38,6 @@ impl Node {
 
     /// Returns whether clients of other protocols use the node's own port.
     pub(in crate::node) fn has_port_clients(&self) -> bool {
-        let mut services = crate::protocol::overview::Composition::default();
-        self.parts.iter().for_each(|part| part.add_sources(&mut services));
-        services.files || services.tasks
+        self.parts.iter().any(|part| part.has_port_clients())
     }
 }

@@ -1,180 +1,75 @@
-//! The ring's share in a change of members, a backup and a recovery.
+//! What removals, backups and recoveries need from a service that stores files outside of the log.
 
 use super::super::running::Running;
-use super::messages::{FileAnswer, FileRequest, LOCAL_TIMEOUT, OwnCopies, RingNode, encoded};
+use super::messages::{FileRequest, OwnCopies};
 use crate::base::error::CallError;
 use crate::base::id::NodeId;
-use crate::protocol::replicated_log::Consistency;
-use crate::service::ring::api::{RingError, checked};
-use crate::service::ring::catalog::{self, Answer, Command, Query};
-use crate::service::ring::ids::PushId;
-use crate::service::ring::member::{self, CheckOwnCopies, MarkNode, MemberStatus, ReadMemberStatus};
-use crate::service::ring::text::json::JsonRequest;
-use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply};
-use crate::service::ring::text::{RebalanceRate, RingRequest};
-use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// Bytes of a file in one answer.
-const RANGE_BYTES: u64 = 4 << 20;
-/// Pause between two looks at something that the ring does by itself.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Files that have their copies on the members' disks. All methods may block.
+pub(crate) trait FileStore {
+    /// Returns whether `node` runs the service. A node that does not is still asked, because other members may run it.
+    fn runs_on(&self, node: &Running) -> bool;
 
-pub(crate) fn has_files(node: &Running) -> bool {
-    node.requires(member::NAME).is_ok()
+    /// Returns the nodes that the service knows, also those that have left it.
+    fn nodes(&self, node: &Running) -> Result<BTreeMap<NodeId, StorageNode>, CallError>;
+
+    /// Takes the node `id` out of the service at once, or lets it return. Ignores a node that the service does not know.
+    fn mark(&self, node: &Running, id: NodeId, has_left: bool) -> Result<(), CallError>;
+
+    /// Returns whether `node` has all its copies, judged by what the other nodes have told it within `age`.
+    fn own_copies(&self, node: &Running, age: Duration) -> Result<OwnCopies, CallError>;
+
+    /// Moves the copies off the node `id`, for at most `timeout`. Returns what is left to do.
+    fn drain(&self, node: &Running, id: NodeId, timeout: Duration) -> Result<Option<String>, CallError>;
+
+    /// Answers a request about the files with an encoded [`FileAnswer`](super::messages::FileAnswer).
+    fn answer(&self, node: &Running, request: FileRequest, timeout: Duration) -> Result<Vec<u8>, CallError>;
 }
 
-/// Returns the nodes of the ring, also those that have left.
-pub(super) fn nodes(node: &Running) -> Result<BTreeMap<NodeId, RingNode>, CallError> {
-    if !has_files(node) {
-        return Ok(BTreeMap::new());
-    }
-    let status = node.call(ReadMemberStatus, LOCAL_TIMEOUT)?;
-    let describe = |(id, address)| (id, RingNode { address, stores_files: status.members.contains(&id) });
-    Ok(status.addresses.into_iter().map(describe).collect())
+/// A node as a [`FileStore`] knows it.
+pub(crate) struct StorageNode {
+    pub(crate) address: String,
+    pub(crate) stores_files: bool,
 }
 
-/// Takes a node out of the ring at once, or lets it return. Ignores a node that was never in the ring.
-pub(super) fn mark(node: &Running, id: NodeId, has_left: bool) -> Result<(), CallError> {
-    let until = Instant::now() + LOCAL_TIMEOUT;
-    let is_pending = |status: MemberStatus| {
-        status.addresses.contains_key(&id) && !if has_left { status.left } else { status.members }.contains(&id)
-    };
-    while has_files(node) && is_pending(node.call(ReadMemberStatus, LOCAL_TIMEOUT)?) {
-        if Instant::now() >= until {
-            return Err(CallError::TimedOut(LOCAL_TIMEOUT));
-        }
-        node.call(MarkNode { node: id, has_left }, LOCAL_TIMEOUT)?;
-        std::thread::sleep(PAUSE);
+impl Running {
+    /// Returns whether this node stores files outside of the log. A removal must then copy those of the member first.
+    pub(crate) fn has_files(&self) -> bool {
+        self.files().runs_on(self)
     }
-    Ok(())
-}
 
-pub(super) fn own_copies(node: &Running, age: Duration) -> Result<OwnCopies, CallError> {
-    if !has_files(node) {
-        return Ok(OwnCopies { has_all: true, fetched_bytes: 0 });
-    }
-    let (has_all, fetched_bytes) = node.call(CheckOwnCopies(age), LOCAL_TIMEOUT)?;
-    Ok(OwnCopies { has_all, fetched_bytes })
-}
-
-/// Moves the parts off a node. Returns what is left to do after `timeout`, or after the ring's first report.
-pub(super) fn drain(node: &Running, id: NodeId, timeout: Duration) -> Result<Option<String>, CallError> {
-    if !has_files(node) {
-        return check_no_parts(node, id, timeout);
-    }
-    // Until the catalog is open, nobody knows which files the node has.
-    if node.call(ReadMemberStatus, LOCAL_TIMEOUT)?.members.is_empty() {
-        std::thread::sleep(PAUSE);
-        return Ok(Some("its files cannot be copied until all nodes run this version".into()));
-    }
-    if !nodes(node)?.contains_key(&id) {
-        return Ok(None);
-    }
-    match node.ring().timeout(timeout).all(RingRequest::Drain(id.to_string()), Bytes::new()) {
-        Ok(_) => Ok(None),
-        // The rest of the text tells clients of the ring's protocol what to send.
-        Err(RingError::Refused(RequestError { code: Some(ErrorCode::Busy | ErrorCode::Unavailable), text })) => {
-            std::thread::sleep(PAUSE);
-            Ok(text.split(':').next().map(String::from))
-        }
-        Err(RingError::Refused(why)) => Err(CallError::Refused(why.text)),
-        Err(RingError::Call(CallError::TimedOut(_)) | RingError::Cut(_)) => {
-            Ok(Some("its files are being copied".into()))
-        }
-        Err(error) => Err(failed(error)),
+    pub(super) fn files(&self) -> &dyn FileStore {
+        self.node.shared.parts.iter().find_map(|part| part.file_store()).unwrap_or(&NoFiles)
     }
 }
 
-/// [`drain`] on a node without a ring, whose log may still have the catalog of one.
-fn check_no_parts(node: &Running, id: NodeId, timeout: Duration) -> Result<Option<String>, CallError> {
-    let question = catalog::question(&Query::Overview, Consistency::Linearizable);
-    match node.call(question, timeout.min(LOCAL_TIMEOUT)).map(|read| catalog::answer(&read.reply)) {
-        Ok(Answer::Overview(ring)) if ring.chunks.get(&id).is_some_and(|held| held.count > 0) => {
-            Err(CallError::Refused(
-                "the member has parts of files, and the asked node runs without the ring, so it cannot copy them: \
-             start the nodes with their ring, or ask one that has it"
-                    .into(),
-            ))
-        }
-        Ok(_) => Ok(None),
-        Err(CallError::TimedOut(_)) => Ok(Some("no majority has confirmed that it has no files".into())),
-        Err(error) => Err(error),
+/// The store of a program that was built without a service for files.
+struct NoFiles;
+
+impl FileStore for NoFiles {
+    fn runs_on(&self, _: &Running) -> bool {
+        false
     }
-}
 
-/// Answers a request about the files with a [`FileAnswer`].
-pub(super) fn answer(node: &Running, request: FileRequest, timeout: Duration) -> Result<Vec<u8>, CallError> {
-    let ring = node.ring().timeout(timeout);
-    let answer = match request {
-        _ if !has_files(node) => FileAnswer::NoRing,
-        FileRequest::List { after } => {
-            let (rows, next) = ring.page(RingRequest::ListPage, "", after).map_err(failed)?;
-            FileAnswer::Names { files: rows.into_iter().map(|row| (row.name, row.size)).collect(), next }
-        }
-        FileRequest::Describe { name } => match ring.stat(&name) {
-            Ok(stat) if stat.deleted => FileAnswer::Gone,
-            Ok(stat) => {
-                let copies = wanted_copies(node, &name)?.unwrap_or(stat.copies);
-                FileAnswer::File { size: stat.size, root: stat.root, copies }
-            }
-            Err(error) => unread(error)?,
-        },
-        FileRequest::Hold { backup, through } => {
-            match node.call(catalog::proposal(&Command::Hold { backup, through }), timeout) {
-                Err(CallError::Refused(_)) => FileAnswer::Held(false),
-                answer => FileAnswer::Held(catalog::outcome(&answer?.reply).is_ok()),
-            }
-        }
-        FileRequest::ReadExtent { name, push: (incarnation, number), offset } => {
-            let (name, push) = (checked(&name).map_err(|why| failed(why.into()))?, PushId { incarnation, number });
-            let request = JsonRequest::ReadExtent { name, push, offset, length: RANGE_BYTES };
-            ring.all(RingRequest::Json(request), Bytes::new()).map(range).or_else(unread)?
-        }
-        FileRequest::Read { name, offset } => {
-            let name = checked(&name).map_err(|why| failed(why.into()))?;
-            ring.all(RingRequest::Get { offset, length: RANGE_BYTES, name }, Bytes::new()).map(range).or_else(unread)?
-        }
-        FileRequest::Spread(runs) => {
-            let rate = runs
-                .map_or(RebalanceRate::Status, |runs| if runs { RebalanceRate::Usual } else { RebalanceRate::Stop });
-            let replies = ring.all(RingRequest::Rebalance(rate), Bytes::new()).map_err(failed)?;
-            let line: Vec<u8> = replies.into_iter().flat_map(RingReply::into_text).collect();
-            let line = String::from_utf8_lossy(&line);
-            let field = |key| line.split_whitespace().find_map(|field| field.strip_prefix(key));
-            let [moved, left] = ["moved=", "left="].map(|key| field(key).and_then(|it| it.parse().ok()).unwrap_or(0));
-            FileAnswer::Spreading { goes_on: field("state=") == Some("running"), moved, left }
-        }
-    };
-    Ok(encoded(&answer))
-}
-
-/// Returns the copies that a file should have. A restore must not make a present shortfall last.
-fn wanted_copies(node: &Running, name: &str) -> Result<Option<u64>, CallError> {
-    let query = Query::File(checked(name).map_err(|why| failed(why.into()))?);
-    match catalog::answer(&node.call(catalog::question(&query, Consistency::Stale), LOCAL_TIMEOUT)?.reply) {
-        Answer::File(file) => Ok(file.map(|file| file.copies().into())),
-        _ => Err(CallError::Failed("the catalog answers another question".into())),
+    fn nodes(&self, _: &Running) -> Result<BTreeMap<NodeId, StorageNode>, CallError> {
+        Ok(BTreeMap::new())
     }
-}
 
-fn range(replies: Vec<RingReply>) -> FileAnswer {
-    let pieces = replies.into_iter().filter(|reply| matches!(reply, RingReply::Bytes(_)));
-    FileAnswer::Range(pieces.map(RingReply::into_text).collect::<Vec<_>>().concat().into())
-}
-
-/// Tells a file that has changed or cannot be read from a ring that does not answer.
-fn unread(error: RingError) -> Result<FileAnswer, CallError> {
-    match error {
-        RingError::Refused(RequestError { code: Some(ErrorCode::NotFound | ErrorCode::Range), .. }) => {
-            Ok(FileAnswer::Gone)
-        }
-        RingError::Refused(_) | RingError::Cut(_) => Ok(FileAnswer::Unreadable(error.to_string())),
-        error => Err(failed(error)),
+    fn mark(&self, _: &Running, _: NodeId, _: bool) -> Result<(), CallError> {
+        Ok(())
     }
-}
 
-fn failed(error: RingError) -> CallError {
-    if let RingError::Call(error) = error { error } else { CallError::Refused(error.to_string()) }
+    fn own_copies(&self, _: &Running, _: Duration) -> Result<OwnCopies, CallError> {
+        Ok(OwnCopies { has_all: true, fetched_bytes: 0 })
+    }
+
+    fn drain(&self, _: &Running, _: NodeId, _: Duration) -> Result<Option<String>, CallError> {
+        Ok(None)
+    }
+
+    fn answer(&self, _: &Running, _: FileRequest, _: Duration) -> Result<Vec<u8>, CallError> {
+        Err(CallError::Refused("this program was built without the ring".into()))
+    }
 }

@@ -3,7 +3,6 @@
 use super::super::builder::Node;
 use super::super::handle::NodeHandle;
 use super::super::running::Running;
-use super::files;
 use super::messages::LOCAL_TIMEOUT;
 use crate::base::error::CallError;
 use crate::base::id::NodeId;
@@ -99,7 +98,7 @@ impl Running {
         if log.voters.is_empty() {
             return Err(CallError::Refused("this node is still loading its log, or waiting to join".into()));
         }
-        let (names, ring, peers) = (self.call(ReadNames, LOCAL_TIMEOUT)?, files::nodes(self)?, self.peers());
+        let (names, ring, peers) = (self.call(ReadNames, LOCAL_TIMEOUT)?, self.files().nodes(self)?, self.peers());
         let in_log: BTreeSet<NodeId> = log.voters.iter().chain(&log.learners).map(|it| it.node).collect();
         let in_ring = ring.iter().filter(|(_, it)| it.stores_files).map(|(id, _)| *id).collect();
         let describe = |&id: &NodeId| {
@@ -253,14 +252,14 @@ impl Running {
         let ring_must_wait = member.has_log && self.level_status()?.writes_wait.is_some();
         let moved = match (skips_files, ring_must_wait) {
             (true, true) => Ok(None),
-            (true, false) => files::mark(self, id, true).map(|()| None),
+            (true, false) => self.files().mark(self, id, true).map(|()| None),
             (false, true) if member.stores_files => Err(CallError::Refused(format!(
                 "the files of {} cannot be copied until the cluster has risen to level 3, which needs all members \
                  (nothing was changed): start them, or remove those that are lost with `nodewright cluster remove \
                  --force`",
                 member.name
             ))),
-            (false, _) => files::drain(self, id, timeout),
+            (false, _) => self.files().drain(self, id, timeout),
         };
         if let Some(why) = moved? {
             return Ok(Removal::Waiting(why));

@@ -12,7 +12,7 @@ pub const SERVICE: &str = "nodewright.cluster";
 /// Begins the refusal of a request from a later version.
 pub const UNKNOWN_REQUEST: &str = "this version does not know the request";
 /// How long a component may take to answer from its memory.
-pub(super) const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request. Each variant names its answer.
 #[derive(Serialize, Deserialize, Debug)]
@@ -125,12 +125,6 @@ pub enum FileAnswer {
     },
     /// Whether the log has taken the hold.
     Held(bool),
-}
-
-/// A node in the ring's record.
-pub(super) struct RingNode {
-    pub(super) address: String,
-    pub(super) stores_files: bool,
 }
 
 /// Encodes a request or an answer.

@@ -2,13 +2,13 @@
 
 use super::super::builder::Node;
 use super::super::running::Running;
-use super::files;
 use super::images::Images;
 use super::members::Removal;
 use super::messages::{ClusterRequest, LOCAL_TIMEOUT, OwnCopies, SERVICE, UNKNOWN_REQUEST, encoded};
 use crate::base::access_key::{AccessKey, KeyRing};
 use crate::base::error::{CallError, Effect};
 use crate::base::id::NodeId;
+use crate::component::Waiter;
 use crate::node::overview::health::has_seat;
 use crate::protocol::access_keys::{KeyChange, question};
 use crate::protocol::replicated_log::{CompactLog, Consistency, ReadStatus, TransferLeadership};
@@ -21,16 +21,15 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Node {
     /// Adds the service that every node with a log has.
-    pub(crate) fn has_cluster_service(&mut self) {
-        let (node, images) = (self.later.clone(), Images::default());
-        let handler = move |request: &Request| {
-            let node = node.get().ok_or((Effect::NotDone, "the node is starting".into()))?;
+    pub(in crate::node) fn has_cluster_service(&mut self) {
+        let images = Images::default();
+        let handler = move |node: &Running, request: &Request, _: &Waiter| {
             answer(node, &images, request).map_err(|error| match error {
                 CallError::Refused(why) => (Effect::NotDone, why),
                 error => (error.effect(), error.to_string()),
             })
         };
-        if self.handlers.on_built_in_service(SERVICE, handler).is_err() {
+        if !self.on_built_in_service(SERVICE, handler) {
             self.bad(".has_replicated_log(..)", format!("the service '{SERVICE}' exists already"), "rename your own");
         }
     }
@@ -52,21 +51,20 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
         }
         ClusterRequest::Lead(to) => node.call(TransferLeadership { to }, timeout).map(|()| Vec::new())?,
         ClusterRequest::Compact => {
-            #[cfg(feature = "documents")]
-            forget_deleted_documents(node)?;
+            node.node.shared.parts.iter().try_for_each(|part| part.before_compaction(node, LOCAL_TIMEOUT))?;
             encoded(&node.call(CompactLog, timeout)?)
         }
         ClusterRequest::Keys => encoded(&node.access_keys(timeout)?),
         ClusterRequest::ChangeKey(change) => change_key(node, &change, timeout).map(|()| Vec::new())?,
-        ClusterRequest::Admit(id) => files::mark(node, id, false).map(|()| Vec::new())?,
+        ClusterRequest::Admit(id) => node.files().mark(node, id, false).map(|()| Vec::new())?,
         ClusterRequest::OpenImage => encoded(&images.open(node, timeout)?),
         ClusterRequest::ReadImage(number) => encoded(&images.read(number, timeout)?),
         ClusterRequest::Id => encoded(&node.call(ReadStatus, timeout)?.group),
         ClusterRequest::IsSeated(id) if id != me => pass_on(node, id, request, &false),
         ClusterRequest::IsSeated(_) => encoded(&is_seated(node, timeout.min(MEMBER_TIMEOUT / 2))?),
         ClusterRequest::HasCopies(id, _) if id != me => pass_on(node, id, request, &OwnCopies::default()),
-        ClusterRequest::HasCopies(_, age) => encoded(&files::own_copies(node, age)?),
-        ClusterRequest::Files(request) => files::answer(node, request, timeout)?,
+        ClusterRequest::HasCopies(_, age) => encoded(&node.files().own_copies(node, age)?),
+        ClusterRequest::Files(request) => node.files().answer(node, request, timeout)?,
     })
 }
 
@@ -82,16 +80,6 @@ fn is_seated(node: &Running, timeout: Duration) -> Result<bool, CallError> {
         return Ok(false);
     }
     Ok(has_seat(&node.call(ReadStatus, LOCAL_TIMEOUT)?, node.incarnation().node))
-}
-
-/// Snapshots hold the history of changes, so a deleted document takes room until its copies there are gone.
-#[cfg(feature = "documents")]
-fn forget_deleted_documents(node: &Running) -> Result<(), CallError> {
-    use crate::service::documents::{QueryAnswer, RunQuery, StoreQuery, forget_through};
-    // A node without documents refuses the query.
-    let chores = node.call(RunQuery { query: StoreQuery::Chores, level: Consistency::Stale }, LOCAL_TIMEOUT);
-    let Ok(QueryAnswer::Chores(chores)) = chores.map(|read| read.value) else { return Ok(()) };
-    chores.deletion.map(|deletion| node.call(forget_through(deletion), LOCAL_TIMEOUT)).transpose().map(drop)
 }
 
 fn change_key(node: &Running, change: &KeyChange, timeout: Duration) -> Result<(), CallError> {

@@ -4,6 +4,7 @@
 //! ready only when it counts again: when it has its vote, and its copies of the ring's files.
 
 use super::host::disk_shortage;
+use crate::node::AddedParts;
 use crate::protocol::overview::{ReadOverview, ReadOwnFailure, Shortage, Situation};
 use crate::runtime::Handle;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use std::time::Duration;
 const CHECK_THE_OTHERS: &str = "check that the other nodes run, and that all have the same secret and list of peers";
 
 /// Returns why the node cannot serve, with the next step. Blocks for up to `timeout`.
-pub(in crate::node) fn obstacle(node: &Handle, timeout: Duration) -> Option<String> {
+pub(in crate::node) fn obstacle(node: &Handle, parts: &AddedParts, timeout: Duration) -> Option<String> {
     if disk_shortage(node) == Some(Shortage::DiskFull) {
         return Some("its disk is out of space, inodes or quota, so it stores nothing new: make room".into());
     }
@@ -20,7 +21,7 @@ pub(in crate::node) fn obstacle(node: &Handle, timeout: Duration) -> Option<Stri
     }
     #[cfg(feature = "replicated_log")]
     if has_log(node) {
-        return of_log(node, timeout);
+        return of_log(node, parts, timeout);
     }
     // A node without the overview cannot know more than that it runs.
     let overview = node.call(ReadOverview, timeout).ok()?;
@@ -38,12 +39,12 @@ pub(in crate::node) fn obstacle(node: &Handle, timeout: Duration) -> Option<Stri
 /// Returns whether clients get answers here. A full disk is no obstacle: it still allows reads, and the deletions that
 /// make room.
 #[cfg(feature = "pages")]
-pub(in crate::node) fn answers_clients(node: &Handle, timeout: Duration) -> bool {
+pub(in crate::node) fn answers_clients(node: &Handle, parts: &AddedParts, timeout: Duration) -> bool {
     #[cfg(feature = "replicated_log")]
     if has_log(node) {
-        return of_log(node, timeout).is_none();
+        return of_log(node, parts, timeout).is_none();
     }
-    obstacle(node, timeout).is_none()
+    obstacle(node, parts, timeout).is_none()
 }
 
 #[cfg(feature = "replicated_log")]
@@ -58,7 +59,7 @@ fn why_alone(node: &Handle) -> String {
 
 /// Reads as a client does. The read succeeds only if a leader has a majority and this replica has caught up.
 #[cfg(feature = "replicated_log")]
-fn of_log(node: &Handle, timeout: Duration) -> Option<String> {
+fn of_log(node: &Handle, parts: &AddedParts, timeout: Duration) -> Option<String> {
     use crate::protocol::replicated_log::{Consistency, LevelRequest, ReadStatus};
     use crate::protocol::replicated_map::Get;
     let read = node.call(Get { keys: Vec::new(), level: Consistency::Linearizable }, timeout);
@@ -66,7 +67,8 @@ fn of_log(node: &Handle, timeout: Duration) -> Option<String> {
     if read.is_ok() {
         // A rolling update must not go on while the nodes that it has replaced take no writes.
         let stated = peers.rival.or(peers.writes_wait);
-        return stated.or_else(|| missing_seat(node, timeout / 4)).or_else(|| missing_copies(node, timeout / 4));
+        let of_parts = || parts.iter().find_map(|part| part.readiness_problem(node, timeout / 4));
+        return stated.or_else(|| missing_seat(node, timeout / 4)).or_else(of_parts);
     }
     Some(match node.call(ReadStatus, timeout / 4) {
         Ok(status) => match (status.unusable, status.leader) {
@@ -100,24 +102,4 @@ pub(in crate::node) fn has_seat(
     let learners = log.learners.iter().filter(|_| log.voters.len() >= crate::protocol::replicated_log::VOTERS_MAX);
     // Voters come first, so a new replica that learns beside its old one is not seated yet.
     log.voters.iter().chain(learners).find(|it| it.node == me).is_some_and(|it| it.replica == log.replica)
-}
-
-/// Returns why the ring cannot rely on this node's disk yet.
-#[cfg(feature = "ring")]
-fn missing_copies(node: &Handle, timeout: Duration) -> Option<String> {
-    use crate::service::ring::member::{NAME, ReadMemberStatus};
-    node.mailboxes().iter().find(|(name, ..)| *name == NAME)?;
-    match node.call(ReadMemberStatus, timeout) {
-        Ok(status) if status.has_caught_up => None,
-        Ok(status) if status.missing > 0 => Some(format!(
-            "it still has to fetch {} from other nodes: wait, and stop no other node. If one is down, start or remove it",
-            crate::base::words::counted(status.missing, "file part")
-        )),
-        _ => Some("it is still checking its copies of the ring's files: wait, and stop no other node".into()),
-    }
-}
-
-#[cfg(all(feature = "replicated_log", not(feature = "ring")))]
-fn missing_copies(_: &Handle, _: Duration) -> Option<String> {
-    None
 }

@@ -2,7 +2,8 @@
 
 pub(super) mod health;
 pub(crate) mod host;
-pub mod sources;
+#[cfg(feature = "replicated_log")]
+pub(crate) mod sources;
 
 use super::part::{Assembly, Driver, Part};
 use super::{Node, NodeClient, Running};
@@ -12,7 +13,7 @@ use crate::component::{Factory, RequestedComponent};
 use crate::protocol::delivery::Guarantee;
 use crate::protocol::overview::{
     ClusterHistory, ClusterMonitor, Composition, Config, CopiesPage, HistorySpan, NodeGauges, Overview, REQUEST,
-    ReadCopies, ReadGauges, ReadHistory, ReadOverview, route,
+    ReadCopies, ReadGauges, ReadHistory, ReadOverview, Sources, route,
 };
 use crate::protocol::request;
 use host::ThisMachine;
@@ -53,7 +54,8 @@ impl Part for OverviewPart {
             voter_names: node.peers.iter().filter_map(|peer| peer.name.as_deref().map(String::from)).collect(),
             ..Composition::default()
         };
-        node.parts.iter().for_each(|part| part.add_sources(&mut has));
+        let mut sources = Sources::default();
+        node.parts.iter().for_each(|part| part.add_sources(&mut has, &mut sources));
         let host = (assembly.driver() == Driver::Threads).then(|| {
             let (delivered, runtime) = (assembly.shared().delivered.clone(), assembly.stats().runtime());
             Arc::new(ThisMachine {
@@ -65,8 +67,7 @@ impl Part for OverviewPart {
                 http_load: assembly.shared().http_load.clone(),
             }) as _
         });
-        let config =
-            Config { sources: sources::of(&has), has, host, disk_warning_bytes: node.limits.disk_warning_bytes };
+        let config = Config { sources, has, host, disk_warning_bytes: node.limits.disk_warning_bytes };
         let monitor = Factory::new(move || ClusterMonitor::new(config.clone()));
         assembly.add_last(RequestedComponent::new(monitor, ".has_overview()"));
     }

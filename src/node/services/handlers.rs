@@ -78,7 +78,7 @@ struct Versions {
 
 /// The handlers by the hash of their request's name. Clones share the handlers.
 #[derive(Clone, Default)]
-pub(crate) struct Handlers {
+pub(in crate::node) struct Handlers {
     /// Written by the builder, and at the node's end. Never locked while a handler runs.
     by_kind: Arc<RwLock<BTreeMap<Kind, Versions>>>,
 }
@@ -140,22 +140,13 @@ impl Handlers {
         name: &str,
         handle: impl Fn(&Params, &[u8]) -> Result<Vec<u8>, String> + Send + Sync + 'static,
     ) -> Result<(), Arc<str>> {
-        self.on_built_in_service(name, move |request| {
+        self.on_raw_service(name, move |request, _| {
             handle(&request.params, &request.body).map_err(|why| (Effect::NotDone, why))
         })
     }
 
-    /// Adds a named service whose errors state their effect.
-    pub(crate) fn on_built_in_service(
-        &mut self,
-        name: &str,
-        handle: impl Fn(&Request) -> Result<Vec<u8>, (Effect, String)> + Send + Sync + 'static,
-    ) -> Result<(), Arc<str>> {
-        self.on_abandonable_service(name, move |request, _| handle(request))
-    }
-
-    /// As [`Handlers::on_built_in_service`], for a service that gives up when its requester has gone.
-    pub(crate) fn on_abandonable_service(
+    /// Adds a named service that gets the whole request, and whose errors state their effect.
+    pub(in crate::node) fn on_raw_service(
         &mut self,
         name: &str,
         handle: impl Fn(&Request, &Waiter) -> Result<Vec<u8>, (Effect, String)> + Send + Sync + 'static,

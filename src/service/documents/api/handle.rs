@@ -3,8 +3,8 @@
 mod futures;
 mod replacing;
 
-use crate::node::handle::NodeHandle;
-use crate::node::running::Running;
+use crate::node::NodeHandle;
+use crate::node::Running;
 use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey};
 use crate::service::documents::json;
 use crate::service::documents::query::{Filter, Grouping, Patch, Projection};

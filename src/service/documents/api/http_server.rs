@@ -4,11 +4,11 @@ use super::Http;
 use crate::base::error::CallError;
 use crate::base::error::Effect;
 use crate::base::id::NodeId;
+use crate::base::settings::Wrong;
 use crate::component::{AnyCall, Call, WiringFault};
-use crate::node::builder::Node;
-use crate::node::cluster::{REMOVAL_STEP, has_files};
+use crate::node::cluster::REMOVAL_STEP;
 use crate::node::credentials::TOKEN_FILE;
-use crate::node::running::Running;
+use crate::node::{BoundHttpService, HttpService, Node, Part, Running};
 use crate::protocol::replicated_log::{
     Consistency, FencingToken, IdempotencyKey, ReadDate, ReadStatus, RemoveMember, ReplicaStatus,
 };
@@ -18,6 +18,8 @@ use crate::service::documents::{
     CommandResult, DocumentError, QueryAnswer, ReadCommandOutcome, RunCommand, RunQuery, StoreCommand, StoreQuery,
     StoreReadResult, WriteReceipt,
 };
+use crate::web::pages::Site;
+use crate::web::tls::ServerCertificate;
 use crate::web::{AllowedOrigins, BearerToken, HttpLimits, TokenError};
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpListener};
@@ -27,35 +29,65 @@ use std::time::{Duration, Instant};
 /// Timeout for reading the status of the replica.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An HTTP server that has bound its port but does not serve yet.
-pub(crate) struct BoundHttpServer {
-    pub(crate) listener: TcpListener,
-    pub(crate) options: HttpOptions,
-}
-
-impl Node {
-    /// Checks the address, the token and the origins of the HTTP server.
-    pub(crate) fn check_http(&self) -> Result<(), Vec<WiringFault>> {
-        self.http_options().map(drop)
+impl Part for Http {
+    fn check(&self, node: &Node) -> Vec<Wrong> {
+        let problem = "the HTTP server is for the document store, and this node has none";
+        let wrong = || Wrong::new(format!(".has_http({:?})", self.listen), problem, ".has_documents(\"data\")");
+        Vec::from_iter((!node.has_part(super::settings::PART)).then(wrong))
     }
 
-    /// Binds the port of the HTTP server.
-    pub(crate) fn bind_http(&self) -> Result<Option<BoundHttpServer>, Vec<WiringFault>> {
-        let Some((address, options)) = self.http_options()? else { return Ok(None) };
+    /// The token of a page on the same port does not count: a page always has one, and it opens no data.
+    fn has_token(&self) -> bool {
+        self.token.is_some() || self.token_file.is_some()
+    }
+
+    fn lacks_token(&self) -> bool {
+        !self.has_token()
+    }
+
+    fn missing_token(&self) -> Option<Wrong> {
+        let problem = "the rest of this node is guarded, but without a token each user of this machine could read and \
+                       change the documents";
+        self.lacks_token().then(|| Wrong::new(".has_http(..)", problem, "Http::token_file(\"http.token\")"))
+    }
+
+    /// The server is no component, so its memory counts towards the store's.
+    fn memory_ceiling(&self, component: &str) -> Option<u64> {
+        (component == crate::service::documents::NAME).then(|| HttpOptions::memory_ceiling(&self.limits()))
+    }
+}
+
+impl HttpService for Http {
+    fn builder_call(&self) -> &'static str {
+        "has_http"
+    }
+
+    fn address(&self) -> &str {
+        &self.listen
+    }
+
+    fn host_faults(&self, node: &Node) -> Vec<WiringFault> {
+        self.options(node).err().unwrap_or_default()
+    }
+
+    fn bind_port(&self, node: &Node) -> Result<Box<dyn BoundHttpService>, Vec<WiringFault>> {
+        let (address, options) = self.options(node)?;
         let listener = TcpListener::bind(address).map_err(|error| {
             let (call, problem) = (format!(".has_http(\"{address}\")"), error.to_string());
             vec![WiringFault::BadValue { call, problem, fix: ".has_http(\"127.0.0.1:8080\")".into() }]
         })?;
-        Ok(Some(BoundHttpServer { listener, options }))
+        Ok(Box::new(BoundHttpServer { listener, options }))
     }
+}
 
-    fn http_options(&self) -> Result<Option<(SocketAddr, HttpOptions)>, Vec<WiringFault>> {
-        let Some(http) = &self.parts.web.http else { return Ok(None) };
-        let call = &format!(".has_http({:?})", http.listen);
+impl Http {
+    /// Checks the address, the token and the origins, and returns them as the server takes them.
+    fn options(&self, node: &Node) -> Result<(SocketAddr, HttpOptions), Vec<WiringFault>> {
+        let call = &format!(".has_http({:?})", self.listen);
         let bad = |call: &str, problem: String, fix: &str| {
             vec![WiringFault::BadValue { call: call.into(), problem, fix: fix.into() }]
         };
-        let token = match (&http.token, &http.token_file) {
+        let token = match (&self.token, &self.token_file) {
             (Some(token), _) => Some(token.clone()),
             (None, Some(path)) => {
                 let call = format!("Http::token_file({path:?})");
@@ -65,27 +97,25 @@ impl Node {
             (None, None) => {
                 let malformed =
                     |error: TokenError| bad(TOKEN_FILE, error.to_string(), "a file with one line, the token");
-                self.own_token().map(BearerToken::new).transpose().map_err(malformed)?
+                node.own_token().map(BearerToken::new).transpose().map_err(malformed)?
             }
         };
         let refused = |problem: String| bad(call, problem, ".has_http(\"127.0.0.1:8080\")");
         let addresses =
-            std::net::ToSocketAddrs::to_socket_addrs(&http.listen).map_err(|error| refused(error.to_string()))?;
+            std::net::ToSocketAddrs::to_socket_addrs(&self.listen).map_err(|error| refused(error.to_string()))?;
         let address = addresses.into_iter().next().ok_or_else(|| refused("the host has no address".into()))?;
         if token.is_none() && !address.ip().is_loopback() {
             let problem = "others can reach this address, and there is no token".to_string();
             return Err(bad(call, problem, "Http::token_file(\"http.token\"), or a loopback address"));
         }
-        let origins = AllowedOrigins::parse(&http.allow_origins, token.is_some()).map_err(|problem| {
-            let call = format!("Http::allow_origins({:?})", http.allow_origins);
+        let origins = AllowedOrigins::parse(&self.allow_origins, token.is_some()).map_err(|problem| {
+            let call = format!("Http::allow_origins({:?})", self.allow_origins);
             bad(&call, problem, "Http::allow_origins([\"https://app.example\"])")
         })?;
-        Ok(Some((address, HttpOptions { token, origins, limits: http.limits(), ..HttpOptions::default() })))
+        Ok((address, HttpOptions { token, origins, limits: self.limits(), ..HttpOptions::default() }))
     }
-}
 
-impl Http {
-    pub(crate) fn limits(&self) -> HttpLimits {
+    fn limits(&self) -> HttpLimits {
         let usual = HttpLimits::default();
         let (connections, watches) =
             (self.connections.unwrap_or(usual.connections), self.watches.unwrap_or(usual.watches));
@@ -93,22 +123,40 @@ impl Http {
     }
 }
 
-impl BoundHttpServer {
-    /// Starts serving requests for a running node.
-    pub(crate) fn serve(self, node: &Running) -> std::io::Result<HttpServer> {
-        let scheme = if self.options.certificate.is_some() { "https" } else { "http" };
-        let probes = Some(node.probes(self.options.certificate.clone()));
-        let options = HttpOptions { keys: node.key_checker(), probes, meter: node.http_load(), ..self.options };
+/// An HTTP server that has bound its port but does not serve yet.
+struct BoundHttpServer {
+    listener: TcpListener,
+    options: HttpOptions,
+}
+
+impl BoundHttpService for BoundHttpServer {
+    fn local_addr(&self) -> std::io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
+
+    fn token(&self) -> Option<&BearerToken> {
+        self.options.token.as_ref()
+    }
+
+    fn serve(
+        self: Box<Self>,
+        node: &Running,
+        site: Option<Arc<Site>>,
+        certificate: Option<ServerCertificate>,
+    ) -> std::io::Result<Box<dyn Send>> {
+        let scheme = if certificate.is_some() { "https" } else { "http" };
+        let (keys, probes) = (node.key_checker(), Some(node.probes(certificate.clone())));
+        let options = HttpOptions { keys, probes, meter: node.http_load(), site, certificate, ..self.options };
         let server = HttpServer::start(self.listener, options, Arc::new(node.clone()))?;
         log::info!(target: "nodewright::http", "{} answers at {scheme}://{}", node.name(), server.local_addr());
-        Ok(server)
+        Ok(Box::new(server))
     }
 }
 
 impl Running {
     /// Returns the address of the node's HTTP server, if one is running.
     pub fn http_addr(&self) -> Option<SocketAddr> {
-        self.web_servers().rest.as_ref().map(HttpServer::local_addr)
+        self.http_service_addr()
     }
 
     /// Calls a component of the node for the HTTP server.
@@ -215,7 +263,7 @@ impl StoreBackend for Running {
     fn remove(&self, node: NodeId, timeout: Duration) -> StoreFuture<()> {
         // The work goes in short steps, and ends with the request. So it does not outlast the caller's access key.
         let running = self.clone();
-        if !has_files(self) {
+        if !self.has_files() {
             return Box::pin(async move { Ok(running.remove_vote(node, timeout).await?) });
         }
         Box::pin(async move {

@@ -1,7 +1,7 @@
 //! The HTTP server of the document store: its settings, and the call that adds it to a node.
 
 use crate::base::settings::{Setting, settings};
-use crate::node::builder::Node;
+use crate::node::{Node, PartId};
 use crate::web::BearerToken;
 use std::path::PathBuf;
 use toml::Value;
@@ -64,7 +64,7 @@ impl Node {
     /// assert!(plan.is_ok());
     /// ```
     pub fn has_http(&mut self, http: impl Into<Http>) -> &mut Self {
-        self.parts.web.http = Some(http.into());
-        self
+        let http = http.into();
+        self.add_http_service(http.clone()).add_part(PartId::new(35, "documents.http"), http)
     }
 }

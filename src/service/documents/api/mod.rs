@@ -5,7 +5,7 @@ mod collection_stream;
 mod document_iter;
 mod handle;
 #[cfg(feature = "http")]
-pub(crate) mod http_server;
+mod http_server;
 #[cfg(feature = "http")]
 mod http_settings;
 mod settings;
@@ -17,4 +17,4 @@ pub use handle::{DocumentsHandle, WriteBatch};
 #[cfg(feature = "http")]
 pub use http_settings::Http;
 pub use settings::Documents;
-pub(crate) use settings::DocumentsPart;
+pub(crate) use settings::{add_state_machine, probe_collections};

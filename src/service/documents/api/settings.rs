@@ -1,18 +1,22 @@
 //! The document store: its settings, and the calls that add it to a node.
 
+use crate::base::error::CallError;
 use crate::base::settings::{Wrong, settings};
-use crate::node::builder::Node;
-#[cfg(feature = "documents")]
-use crate::node::part::{Assembly, Driver};
-use crate::node::part::{Part, Tables};
-use crate::protocol::overview::Composition;
-#[cfg(feature = "documents")]
-use crate::{
-    component::Factory,
-    protocol::replicated_log,
-    service::documents::{CHANNEL, DocumentState, DocumentStore, StoreLimits},
+use crate::base::time::Time;
+use crate::component::Factory;
+use crate::node::overview::sources::probe;
+use crate::node::{Assembly, Node, Part, PartId, Running, has_group};
+use crate::protocol::overview::{BudgetUse, CollectionOverview, Composition, Cx, Fact, Sources};
+use crate::protocol::replicated_log::{self, Consistency};
+use crate::service::documents::{
+    CHANNEL, CollectionStats, CountRefusedUploads, DocumentState, DocumentStore, NAME, QueryAnswer, RunQuery,
+    StoreLimits, StoreQuery, forget_through,
 };
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The id of the part that [`Node::has_documents`] adds.
+pub(super) const PART: PartId = PartId::new(30, "documents");
 
 settings! {
     /// Document store: collections of JSON documents on all voters. A write is acknowledged when a majority has synced it.
@@ -43,13 +47,21 @@ impl Documents {
             let problem = "the store needs at least 1 MiB";
             wrong.push(Wrong::new(format!("Documents::bytes_max({})", self.bytes_max), problem, "bytes_max(1 << 30)"));
         }
-        #[cfg(feature = "documents")]
         for name in &self.collections {
             if let Err(why) = crate::service::documents::check_name(name) {
                 wrong.push(Wrong::new(format!("Documents::collections([{name:?}])"), why, "collections([\"people\"])"));
             }
         }
         wrong
+    }
+
+    fn limits(&self) -> StoreLimits {
+        StoreLimits { bytes_max: self.bytes_max, ..StoreLimits::default() }
+    }
+
+    fn add_machine(&self, log: replicated_log::Config) -> replicated_log::Config {
+        let limits = self.limits();
+        log.machine(CHANNEL, move || Box::new(DocumentState::new(limits)))
     }
 }
 
@@ -73,73 +85,82 @@ impl Node {
         let documents = documents.into();
         let call = format!(".has_documents({:?})", documents.dir);
         self.log_at(documents.dir.clone(), call.clone());
-        self.parts.documents.added = Some((documents, call));
-        self
+        self.add_part(PART, DocumentsPart { settings: documents, call })
     }
 }
 
-/// The document store in a node under construction.
-#[derive(Default)]
-pub(crate) struct DocumentsPart {
-    /// The settings, with the call that added the store.
-    added: Option<(Documents, String)>,
-}
-
-impl DocumentsPart {
-    /// Returns the most memory that the store can take, in bytes.
-    #[cfg(feature = "documents")]
-    pub(crate) fn memory_ceiling(&self) -> Option<u64> {
-        let (settings, _) = self.added.as_ref()?;
-        Some(StoreLimits { bytes_max: settings.bytes_max, ..StoreLimits::default() }.memory_ceiling())
-    }
-
-    pub(crate) fn is_added(&self) -> bool {
-        self.added.is_some()
-    }
+/// The document store of a node.
+struct DocumentsPart {
+    settings: Documents,
+    /// The builder call that has added the store.
+    call: String,
 }
 
 impl Part for DocumentsPart {
-    fn tables(tables: &mut impl Tables) {
-        tables.table::<Documents>(Node::has_documents);
-    }
-
     fn check(&self, _: &Node) -> Vec<Wrong> {
-        let Some((settings, call)) = &self.added else { return Vec::new() };
-        let mut wrong = settings.check();
-        if cfg!(not(feature = "documents")) {
-            let problem = "this program was built without the document store";
-            wrong.push(Wrong::new(call, problem, "build it with the feature `documents`"));
-        }
-        wrong
+        self.settings.check()
     }
 
-    /// A replica never changes its group.
-    #[cfg(feature = "documents")]
-    fn objection_to_joining(&self, dir: &std::path::Path) -> Option<String> {
+    /// A replica never moves to another cluster, because it would lose its documents.
+    fn objection_to_joining(&self, dir: &Path) -> Option<String> {
         let why = "has a store of its own and cannot join another one: name an empty directory to join, or leave \
                    out the members to join to continue this store (nothing was changed)";
-        (self.is_added() && crate::node::identity::has_group(dir)).then(|| format!("{} {why}", dir.display()))
+        has_group(dir).then(|| format!("{} {why}", dir.display()))
     }
 
-    #[cfg(feature = "documents")]
-    fn add_machines(&self, node: &Node, _: Driver, log: replicated_log::Config) -> replicated_log::Config {
-        let bytes_max = match &self.added {
-            Some((settings, _)) => settings.bytes_max,
-            None if node.parts.log.has_every_machine() => Documents::default().bytes_max,
-            None => return log,
-        };
-        let limits = StoreLimits { bytes_max, ..StoreLimits::default() };
-        log.machine(CHANNEL, move || Box::new(DocumentState::new(limits)))
+    fn add_machines(&self, _: &Node, log: replicated_log::Config) -> replicated_log::Config {
+        self.settings.add_machine(log)
     }
 
-    #[cfg(feature = "documents")]
     fn add_components(&self, _: &Node, assembly: &mut Assembly<'_>) {
-        let Some((settings, call)) = &self.added else { return };
-        let (collections, clock) = (settings.collections.clone(), assembly.driver().wall_ms());
-        assembly.add(Factory::new(move || DocumentStore::new(collections.clone()).with_clock(clock)), call);
+        let (collections, clock) = (self.settings.collections.clone(), assembly.driver().wall_ms());
+        assembly.add(Factory::new(move || DocumentStore::new(collections.clone()).with_clock(clock)), &self.call);
     }
 
-    fn add_sources(&self, overview: &mut Composition) {
-        overview.documents = self.is_added();
+    fn add_sources(&self, has: &mut Composition, sources: &mut Sources) {
+        has.documents = true;
+        sources.probes.push(probe_collections);
     }
+
+    fn memory_ceiling(&self, component: &str) -> Option<u64> {
+        (component == NAME).then(|| self.settings.limits().memory_ceiling())
+    }
+
+    fn metrics(&self, node: &Running, timeout: Duration) -> Vec<(&'static str, &'static str, u64)> {
+        let (name, help) = ("documents_uploads_overloaded_total", "Writes above 1 MiB that found their queue full.");
+        Vec::from_iter(node.node_handle().call(CountRefusedUploads, timeout).ok().map(|refused| (name, help, refused)))
+    }
+
+    /// Snapshots hold the history of changes, so a deleted document takes space until that history is dropped.
+    fn before_compaction(&self, node: &Running, timeout: Duration) -> Result<(), CallError> {
+        let chores = node.call(RunQuery { query: StoreQuery::Chores, level: Consistency::Stale }, timeout);
+        let Ok(QueryAnswer::Chores(chores)) = chores.map(|read| read.value) else { return Ok(()) };
+        chores.deletion.map(|deletion| node.call(forget_through(deletion), timeout)).transpose().map(drop)
+    }
+}
+
+/// The store's state machine, without the service.
+struct MachinePart;
+
+/// Lets the node's log apply the store's entries, even if the node does not serve documents.
+pub(crate) fn add_state_machine(node: &mut Node) {
+    node.add_part(PartId::new(31, "documents.machine"), MachinePart);
+}
+
+impl Part for MachinePart {
+    fn add_machines(&self, node: &Node, log: replicated_log::Config) -> replicated_log::Config {
+        if node.has_part(PART) { log } else { Documents::default().add_machine(log) }
+    }
+}
+
+/// Reads the sizes of the collections for the overview.
+pub(crate) fn probe_collections(deadline: Time, cx: Cx<'_, '_>) {
+    probe(RunQuery { query: StoreQuery::Collections, level: Consistency::Stale }, deadline, cx, |answer| {
+        let QueryAnswer::Collections(stats) = answer.value else { return None };
+        let describe = |CollectionStats { name, documents, bytes, changed, .. }| {
+            (CollectionOverview { name, documents, bytes, behind: String::new() }, changed)
+        };
+        let budget = BudgetUse { bytes: stats.bytes, bytes_max: stats.budget };
+        Some(Fact::Collections(stats.collections.into_iter().map(describe).collect(), budget))
+    });
 }

@@ -1,7 +1,7 @@
 //! The ring's file store, for the user's threads.
 
 use crate::base::error::{CallError, Effect};
-use crate::node::running::Running;
+use crate::node::Running;
 use crate::service::ring::member::{ConnectionReset, Execute, RingCallError};
 use crate::service::ring::name::{FileName, NameError};
 use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine, PushReceipt};

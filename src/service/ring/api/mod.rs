@@ -1,6 +1,8 @@
 //! The ring of files: its settings, the call that adds it to a node, and its handle in a running node.
 
+mod cluster;
 mod handle;
+pub(crate) mod overview;
 
 pub use crate::service::ring::durability::Durability;
 pub(crate) use handle::checked;
@@ -8,11 +10,12 @@ pub use handle::{RingError, RingHandle};
 
 use crate::base::settings::{Setting, Wrong, settings};
 use crate::component::Factory;
-use crate::node::builder::Node;
-use crate::node::part::{Assembly, Driver, Part, Tables};
+use crate::node::cluster::FileStore;
+use crate::node::{Assembly, Node, Part, PartId};
 use crate::protocol::client_access::ClientAccess;
-use crate::protocol::overview::Composition;
+use crate::protocol::overview::{Composition, Sources};
 use crate::protocol::replicated_log;
+use crate::runtime::Handle;
 use crate::service::ring::catalog::{self, Catalog};
 use crate::service::ring::chunk_store::{self, ChunkStore};
 use crate::service::ring::member;
@@ -20,6 +23,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use toml::Value;
+
+/// The id of the part that [`Node::has_ring`] adds.
+pub(crate) const PART: PartId = PartId::new(50, "ring");
 
 /// Size of the ballast file, which reserves space for deletions on a full disk.
 const BALLAST_BYTES: u64 = 16 << 20;
@@ -100,24 +106,7 @@ impl Node {
         let ring = ring.into();
         let call = format!(".has_ring({:?})", ring.dir);
         self.exchangeable_log_at(ring.dir.clone(), call.clone());
-        self.parts.ring.added = Some((ring, call));
-        self
-    }
-
-    /// Returns whether anything besides the ring depends on this node's replica of the log.
-    fn shares_log_with_ring(&self) -> bool {
-        let is_of_log = |need: &&str| ["replicated_log", "replicated_map", "delivery.total"].contains(need);
-        self.parts.log.is_shared()
-            || self.total.is_some()
-            || self.election.is_some()
-            || self.own.iter().any(|part| part.factory.manifest().requires.iter().any(is_of_log))
-    }
-
-    /// Lets `NODE NEXT` connect this node with the ring of a node that was started separately. The program has to act on
-    /// the events [`Meeting`](member::Meeting), as `nodewright run` does.
-    #[cfg(feature = "cli")]
-    pub(crate) fn ring_may_join(&mut self) {
-        self.parts.ring.may_join = true;
+        self.add_part(PART, RingPart { ring, call })
     }
 }
 
@@ -136,55 +125,58 @@ impl Ring {
     }
 }
 
-/// The ring in a node under construction.
-#[derive(Default)]
-pub(crate) struct RingPart {
-    /// The settings, with the call that added the ring.
-    added: Option<(Ring, String)>,
-    may_join: bool,
+/// The ring's catalog in the log. Every node has this part, because a node without the ring may share its log with
+/// nodes that have one.
+struct CatalogPart;
+
+/// Adds the part that a node needs even without [`Node::has_ring`].
+pub(crate) fn add_catalog(node: &mut Node) {
+    node.add_part(PartId::new(51, "ring.catalog"), CatalogPart);
 }
 
-impl RingPart {
-    pub(crate) fn is_added(&self) -> bool {
-        self.added.is_some()
+impl Part for CatalogPart {
+    fn add_machines(&self, node: &Node, log: replicated_log::Config) -> replicated_log::Config {
+        let has_ring = node.has_part(PART);
+        let catalog = if has_ring { Catalog::default } else { Catalog::without_ring };
+        let log = log.machine(catalog::CHANNEL, move || Box::new(catalog()));
+        replicated_log::Config { asks_before_forgetting: has_ring, ..log }
     }
 
-    #[cfg(test)]
-    pub(crate) fn settings(&self) -> Option<&Ring> {
-        self.added.as_ref().map(|(settings, _)| settings)
+    fn file_store(&self) -> Option<&dyn FileStore> {
+        Some(&cluster::RingFiles)
     }
+}
+
+/// The ring of a node.
+struct RingPart {
+    ring: Ring,
+    /// The builder call that has added the ring.
+    call: String,
 }
 
 impl Part for RingPart {
-    fn add_machines(&self, _: &Node, _: Driver, log: replicated_log::Config) -> replicated_log::Config {
-        // A node without a ring may share its log with nodes that have one.
-        let catalog = if self.is_added() { Catalog::default } else { Catalog::without_ring };
-        let log = log.machine(catalog::CHANNEL, move || Box::new(catalog()));
-        replicated_log::Config { asks_before_forgetting: self.is_added(), ..log }
-    }
-
-    fn tables(tables: &mut impl Tables) {
-        tables.table::<Ring>(Node::has_ring);
-    }
-
     fn check(&self, node: &Node) -> Vec<Wrong> {
-        self.added.iter().flat_map(|(ring, _)| ring.check(node)).collect()
+        self.ring.check(node)
     }
 
     fn has_token(&self) -> bool {
-        self.added.as_ref().is_some_and(|(ring, _)| ring.token_file.is_some())
+        self.ring.token_file.is_some()
     }
 
     fn lacks_token(&self) -> bool {
-        self.added.is_some() && !self.has_token()
+        !self.has_token()
+    }
+
+    fn has_port_clients(&self) -> bool {
+        true
     }
 
     fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
-        let Some((ring, call)) = &self.added else { return };
+        let RingPart { ring, call } = self;
         let usual = member::Config::default();
         let config = member::Config {
             extent_bytes: usual.extent_bytes,
-            address: node.reached_at.clone(),
+            address: node.client_address(),
             wall_ms: Arc::new(assembly.driver().wall_ms()),
             copies: ring.copies.unwrap_or(usual.copies),
             takes_default_copies: ring.copies.is_none(),
@@ -196,8 +188,8 @@ impl Part for RingPart {
             repair_after: Some(ring.repair_after).filter(|time| !time.is_zero()),
             size_max: ring.max_file_size.map_or(usual.size_max, |bytes| bytes.min(usual.size_max)),
             access: ring.access(node).unwrap_or(ClientAccess::Nobody), // a node with a wrong token file does not start
-            may_join: self.may_join,
-            shares_log: node.shares_log_with_ring(),
+            may_join: node.may_change_cluster(),
+            shares_log: node.log_has_other_users(),
             #[cfg(feature = "lab")]
             mutant: None,
         };
@@ -210,7 +202,12 @@ impl Part for RingPart {
         assembly.add(Factory::new(move || member::RingMember::new(config.clone())), call);
     }
 
-    fn add_sources(&self, overview: &mut Composition) {
-        overview.files = self.is_added();
+    fn add_sources(&self, has: &mut Composition, sources: &mut Sources) {
+        has.files = true;
+        overview::add_sources(sources);
+    }
+
+    fn readiness_problem(&self, node: &Handle, timeout: Duration) -> Option<String> {
+        overview::missing_copies(node, timeout)
     }
 }

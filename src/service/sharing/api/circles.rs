@@ -1,6 +1,6 @@
 //! Adds the directory to a node, and creates circles. The caller makes the circle's keys; a node gets only a public key.
 
-use super::directory_part::{DirectoryPart, Sharing};
+use super::directory_part::{DirectoryPart, PART, Sharing};
 use super::system_entropy;
 use crate::base::codec::why_undecodable;
 use crate::base::error::Effect;
@@ -31,19 +31,17 @@ impl Node {
         let call = format!(".has_sharing_directory({:?})", settings.dir);
         if !(4..=500).contains(&settings.max_connections) {
             let call = format!("Sharing::max_connections({})", settings.max_connections);
-            self.bad(call, "the value is out of range", "a value from 4 to 500");
+            self.reject(call, "the value is out of range", "a value from 4 to 500");
         }
         self.log_at(settings.dir.clone(), call.clone());
         match system_entropy() {
-            Ok(entropy) => self.parts.sharing = DirectoryPart::new(settings, entropy, call),
-            Err(error) => self.bad(call, error, "allow this process to call getrandom"),
-        }
-        let node = self.later.clone();
+            Ok(entropy) => self.add_part(PART, DirectoryPart { settings, entropy, call }),
+            Err(error) => self.reject(call, error, "allow this process to call getrandom"),
+        };
         // A second call replaces the settings, and keeps the first handler.
-        let _ = self.handlers.on_built_in_service(CREATE_CIRCLE, move |request| {
+        let _ = self.on_built_in_service(CREATE_CIRCLE, |node, request, _| {
             let terms =
                 postcard::from_bytes(&request.body).map_err(|error| (Effect::NotDone, why_undecodable(error)))?;
-            let node = node.get().ok_or_else(|| (Effect::NotDone, "the node is starting".into()))?;
             let created = node.call(CreateCircle(terms), request.timeout);
             created.map(|created| encode(&created)).map_err(|error| (error.effect(), error.to_string()))
         });

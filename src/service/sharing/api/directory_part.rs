@@ -2,19 +2,21 @@
 
 use crate::base::settings::settings;
 use crate::component::{Context, Factory, Time};
-use crate::node::builder::Node;
-use crate::node::part::{Assembly, Driver, Part, Tables};
-use crate::protocol::overview::Composition;
-use crate::protocol::replicated_log;
+use crate::node::{Assembly, Node, Part, PartId, Running};
+use crate::protocol::overview::{Composition, Sources};
+use crate::protocol::replicated_log::{self, Consistency, Query};
 use crate::service::ring::member::Execute;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::reply::{ErrorCode, RingReply};
-use crate::service::sharing::directory::{CHANNEL, Config, CopyJob, CopyOperation, Directory, DirectoryState, Signal};
+use crate::service::sharing::directory::{
+    CHANNEL, Config, CopyJob, CopyOperation, Directory, DirectoryCounts, DirectoryQuery, DirectoryState, Signal,
+};
 use crate::service::sharing::records::PIECE_BYTES;
-use crate::service::sharing::secret::Entropy;
+use crate::service::sharing::secret::{Entropy, encode};
 use bytes::Bytes;
 use std::path::PathBuf;
+use std::time::Duration;
 
 settings! {
     /// Directory for picture sharing: counts the views of pictures that it cannot read. Peers use the node's port.
@@ -35,49 +37,70 @@ impl<P: Into<PathBuf>> From<P> for Sharing {
     }
 }
 
-/// The directory in a node under construction.
-#[derive(Default)]
-pub(crate) struct DirectoryPart {
-    /// The settings, the source of keys, and the call that added the directory.
-    added: Option<(Sharing, Entropy, String)>,
-}
+pub(super) const PART: PartId = PartId::new(80, "sharing");
 
-impl DirectoryPart {
-    pub(crate) fn new(settings: Sharing, entropy: Entropy, call: String) -> Self {
-        DirectoryPart { added: Some((settings, entropy, call)) }
-    }
-
-    pub(crate) fn is_added(&self) -> bool {
-        self.added.is_some()
-    }
+/// The sharing directory of a node.
+pub(super) struct DirectoryPart {
+    pub(super) settings: Sharing,
+    /// The source of keys.
+    pub(super) entropy: Entropy,
+    /// The builder call that has added the directory.
+    pub(super) call: String,
 }
 
 impl Part for DirectoryPart {
-    fn tables(tables: &mut impl Tables) {
-        tables.table::<Sharing>(Node::has_sharing_directory);
+    fn serves_strangers(&self) -> bool {
+        true
     }
 
-    fn add_machines(&self, node: &Node, _: Driver, log: replicated_log::Config) -> replicated_log::Config {
-        if self.added.is_none() && !node.parts.log.has_every_machine() {
-            return log;
-        }
-        log.machine(CHANNEL, || Box::new(DirectoryState::default()))
+    fn add_machines(&self, node: &Node, log: replicated_log::Config) -> replicated_log::Config {
+        MachinePart.add_machines(node, log)
     }
 
     fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
-        let Some((settings, entropy, call)) = &self.added else { return };
+        let DirectoryPart { settings, entropy, call } = self;
         let config = Config {
             entropy: entropy.clone(),
             clock: |date| date.0 / 1_000_000_000,
-            copies: node.parts.ring.is_added().then_some(copies_in_ring),
+            copies: node.has_part(crate::service::ring::api::PART).then_some(copies_in_ring),
             copy_bytes_per_person: settings.space_per_person,
             channels_max: settings.max_connections,
         };
         assembly.add(Factory::new(move || Directory::new(config.clone())), call);
     }
 
-    fn add_sources(&self, overview: &mut Composition) {
-        overview.shares = self.added.is_some();
+    fn add_sources(&self, has: &mut Composition, _: &mut Sources) {
+        has.shares = true;
+    }
+
+    fn sharing_counts(&self, node: &Running) -> Vec<(&'static str, u64)> {
+        let query =
+            Query { channel: CHANNEL, query: encode(&DirectoryQuery::Counts).into(), level: Consistency::Stale };
+        let answer = node.call(query, Duration::from_millis(200));
+        let counts = answer.ok().and_then(|answer| postcard::from_bytes::<DirectoryCounts>(&answer.reply).ok());
+        // The page leaves out the section while nobody uses the directory.
+        counts.filter(|counts| counts.people > 0).map_or_else(Vec::new, |counts| {
+            vec![
+                ("People", counts.people),
+                ("Pictures", counts.pictures),
+                ("Waiting requests", counts.waiting_requests),
+                ("Open grants", counts.open_grants),
+            ]
+        })
+    }
+}
+
+/// The directory's state machine, without the service.
+struct MachinePart;
+
+/// Lets the node's log apply the directory's entries, although the node serves no peers.
+pub(crate) fn add_state_machine(node: &mut Node) {
+    node.add_part(PartId::new(81, "sharing.machine"), MachinePart);
+}
+
+impl Part for MachinePart {
+    fn add_machines(&self, _: &Node, log: replicated_log::Config) -> replicated_log::Config {
+        log.machine(CHANNEL, || Box::new(DirectoryState::default()))
     }
 }
 

@@ -148,7 +148,7 @@ fn start_node(
         profile,
         entropy: system_entropy()?,
         codec: &ImageFiles,
-        address: node.reached_at.clone(),
+        address: node.client_address(),
         runs_node: own_server.is_some(),
         own_server,
         piece_bytes: PIECE_BYTES,

@@ -27,7 +27,7 @@ mod profile_folder;
 mod seen_files;
 mod watched_folder;
 
-pub(crate) use directory_part::DirectoryPart;
+pub(crate) use directory_part::add_state_machine;
 pub use directory_part::{Sharing, copies_in_ring};
 #[cfg(feature = "cloud")]
 pub use images::draw_landscape;

@@ -8,13 +8,14 @@ pub use client::{StegoClient, TaskError, TaskImage, verify_payload};
 pub use settings::Steganography;
 
 use crate::base::settings::Wrong;
+use crate::base::time::Time;
 use crate::component::{Factory, RequestedComponent};
-use crate::node::Node;
-use crate::node::part::{Assembly, Part, Tables};
+use crate::node::overview::sources::probe;
+use crate::node::{Assembly, Node, Part, PartId};
 use crate::protocol::client_access::ClientAccess;
 use crate::protocol::election::RankBy;
-use crate::protocol::overview::Composition;
-use crate::service::stego::service::{Config, StegoService};
+use crate::protocol::overview::{Composition, Cx, Fact, Sources, TaskCounts};
+use crate::service::stego::service::{Config, StegoService, TaskReply, TaskRequest};
 
 impl Node {
     /// Adds the steganography service. A [`StegoClient`] reaches the service on the node's port.
@@ -35,22 +36,17 @@ impl Node {
         let call = format!(".has_steganography({:?})", settings.dir);
         let config = settings.config();
         match &config {
-            Err(wrong) => self.bad(&wrong.call, &wrong.problem, &wrong.fix),
-            Ok(_) => self.limits.workers = self.limits.workers.max(settings.workers),
+            Err(wrong) => _ = self.reject(&wrong.call, &wrong.problem, &wrong.fix),
+            Ok(_) => self.needs_workers(settings.workers),
         }
         self.log_at(settings.dir.clone(), call.clone());
-        self.parts.stego.added = Some(AddedService { settings, config: config.ok(), call });
-        if self.election.is_none() { self.has_election(RankBy::Load) } else { self }
+        self.add_part(PartId::new(70, "stego"), StegoPart { settings, config: config.ok(), call });
+        if self.elects_leader() { self } else { self.has_election(RankBy::Load) }
     }
 }
 
-/// The service in a node under construction.
-#[derive(Default)]
-pub(crate) struct StegoPart {
-    added: Option<AddedService>,
-}
-
-struct AddedService {
+/// The steganography service of a node.
+struct StegoPart {
     settings: Steganography,
     /// `None` if the settings are wrong. The node then does not start.
     config: Option<Config>,
@@ -58,34 +54,34 @@ struct AddedService {
     call: String,
 }
 
-impl AddedService {
+impl StegoPart {
     fn access(&self, node: &Node) -> Result<ClientAccess, Wrong> {
         node.client_access("Steganography", self.settings.token_file.as_deref())
     }
 }
 
 impl Part for StegoPart {
-    fn tables(tables: &mut impl Tables) {
-        tables.table::<Steganography>(Node::has_steganography);
-    }
-
     fn check(&self, node: &Node) -> Vec<Wrong> {
-        self.added.iter().filter_map(|added| added.access(node).err()).collect()
+        Vec::from_iter(self.access(node).err())
     }
 
     fn has_token(&self) -> bool {
-        self.added.as_ref().is_some_and(|added| added.settings.token_file.is_some())
+        self.settings.token_file.is_some()
     }
 
     fn lacks_token(&self) -> bool {
-        self.added.is_some() && !self.has_token()
+        !self.has_token()
+    }
+
+    fn has_port_clients(&self) -> bool {
+        true
     }
 
     fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
-        let Some(added @ AddedService { settings, config: Some(config), call }) = &self.added else { return };
-        let config = Config { access: added.access(node).unwrap_or(ClientAccess::Nobody), ..config.clone() };
+        let StegoPart { settings, config: Some(config), call } = self else { return };
+        let config = Config { access: self.access(node).unwrap_or(ClientAccess::Nobody), ..config.clone() };
         // The node's own address is known only after its port is bound.
-        let (address, bound) = (settings.address.clone(), node.reached_at.clone());
+        let (address, bound) = (settings.address.clone(), node.client_address());
         let service = Factory::new(move || {
             let address = address.as_ref().or(bound.get()).cloned().unwrap_or_default();
             StegoService::new(Config { address, ..config.clone() })
@@ -94,7 +90,17 @@ impl Part for StegoPart {
         assembly.add_last(RequestedComponent::new(service, call));
     }
 
-    fn add_sources(&self, overview: &mut Composition) {
-        overview.tasks = self.added.is_some();
+    fn add_sources(&self, has: &mut Composition, sources: &mut Sources) {
+        has.tasks = true;
+        sources.probes.push(probe_tasks);
     }
+}
+
+/// Reads the numbers of tasks for the overview.
+pub(crate) fn probe_tasks(deadline: Time, cx: Cx<'_, '_>) {
+    probe(TaskRequest::Stats, deadline, cx, |reply| {
+        let TaskReply::Stats(stats) = reply else { return None };
+        let (running, waiting) = (stats.running.into(), stats.queued.into());
+        Some(Fact::Tasks(TaskCounts { running, waiting, done: stats.served, failed: stats.failed }))
+    });
 }

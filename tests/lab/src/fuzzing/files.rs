@@ -1,8 +1,8 @@
 //! Fuzz targets for configuration, history and trace files.
 
+use nodewright::Config;
 use nodewright::base::trace::Trace;
 use nodewright::cli::records;
-use nodewright::node::Config;
 
 /// Parses the input as TOML, followed by a NUL byte and one environment variable per line.
 pub(super) fn config(input: &[u8]) {

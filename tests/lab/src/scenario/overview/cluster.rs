@@ -4,11 +4,11 @@ use crate::scenario::sharing::stacks::entropy;
 use crate::scenario::stacks::{NAMES, millis};
 use crate::scenario::stego;
 use nodewright::component::{ComponentStack, Factory, LoadSample};
-use nodewright::node::overview::sources;
 use nodewright::protocol::overview::{ClusterMonitor, Composition, Config, Mutant};
 use nodewright::protocol::replicated_log::{self as log, ReplicatedLog};
 use nodewright::protocol::replicated_map::{self as map, MapState};
 use nodewright::service::documents::{self, DocumentState, DocumentStore, RunCommand, StoreCommand};
+use nodewright::service::overview_sources;
 use nodewright::service::ring::catalog::{self, Catalog};
 use nodewright::service::ring::chunk_store::ChunkStore;
 use nodewright::service::ring::member::{self, RingMember, Talk};
@@ -52,7 +52,7 @@ fn stack(world: &mut World, name: &str, copies: u8, tasks: bool, mutant: Option<
     };
     let has =
         Composition { log: true, documents: true, files: true, tasks, shares: true, mutant, ..Default::default() };
-    let overview = Config { sources: sources::of(&has), has, ..Config::default() };
+    let overview = Config { sources: overview_sources(&has), has, ..Config::default() };
     stack
         .with(|| DocumentStore::new(Default::default()))
         .with(ChunkStore::default)

@@ -10,9 +10,9 @@ use crate::scenario::{Goal, PlantedBug, Scenario, chaos};
 use nodewright::actor::{Actor, ActorContext, Actors};
 use nodewright::machine::{Applied, StateMachine};
 use nodewright::map::Transaction;
-use nodewright::node::overview::sources;
 use nodewright::overview::{Health, MayStop, Overview};
 use nodewright::protocol::overview::{ClusterMonitor, Composition, Config, Mutant, ReadOverview};
+use nodewright::service::overview_sources;
 use nodewright::sim::check::Violation;
 use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
 use nodewright::{CallError, Node};
@@ -101,7 +101,7 @@ impl Scenario for ServicesScenario {
                 false => node.has_state_machine(Counter::<false>::default),
             };
             let has = Composition { log: true, mutant: planted.map(|_| Mutant::ProofsIgnored), ..Default::default() };
-            let config = Config { sources: sources::of(&has), has, ..Config::default() };
+            let config = Config { sources: overview_sources(&has), has, ..Config::default() };
             world.add_node(name, node.stack().expect("a valid node").with(move || ClusterMonitor::new(config.clone())));
         }
         let mut run = ServicesRun { world, fragile, acknowledged: [0; 2], counts: EventCounts::new() };

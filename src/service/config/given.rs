@@ -1,9 +1,8 @@
 //! The keys that exist, and a value together with the place where a person wrote it.
 
-use super::super::builder::keys;
-use super::super::part::Tables;
-use super::super::{Node, Parts};
+use super::tables::{Tables, visit_tables};
 use crate::base::settings::{Key, Section};
+use crate::node::{Node, top_level_keys};
 use toml::Value;
 
 /// The name of a table and the name of a key. The table is empty for keys outside of tables.
@@ -11,7 +10,6 @@ pub(super) type KeyName = (&'static str, &'static str);
 
 /// The source of a value. A greater source takes precedence.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only commands have defaults and flags"))]
 pub(super) enum Origin {
     Default,
     File,
@@ -21,7 +19,6 @@ pub(super) enum Origin {
 
 /// A value of a configuration.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only commands quote values"))]
 pub(super) struct Given {
     pub(super) value: Value,
     pub(super) origin: Origin,
@@ -38,20 +35,12 @@ pub(super) struct KnownKey {
     pub(super) name: &'static str,
     pub(super) variable: fn(&str) -> Value,
     pub(super) is_path: bool,
-    #[cfg(feature = "cli")]
     pub(super) example: &'static str,
 }
 
 impl KnownKey {
     fn of<S>(table: &'static str, key: &Key<S>) -> Self {
-        KnownKey {
-            table,
-            name: key.name,
-            variable: key.variable,
-            is_path: key.is_path,
-            #[cfg(feature = "cli")]
-            example: key.example,
-        }
+        KnownKey { table, name: key.name, variable: key.variable, is_path: key.is_path, example: key.example }
     }
 
     pub(super) fn id(&self) -> KeyName {
@@ -77,7 +66,7 @@ pub(super) fn known() -> Vec<KnownKey> {
             self.0.extend(S::KEYS.iter().map(|key| KnownKey::of(S::NAME, key)));
         }
     }
-    let mut known = Known(keys::keys().map(|key| KnownKey::of("", key)).collect());
-    Parts::tables(&mut known);
+    let mut known = Known(top_level_keys().map(|key| KnownKey::of("", key)).collect());
+    visit_tables(&mut known);
     known.0
 }

@@ -10,6 +10,7 @@
 
 mod given;
 mod home;
+mod tables;
 #[cfg(feature = "cli")]
 mod wording;
 
@@ -17,16 +18,15 @@ pub(crate) use home::with_home;
 #[cfg(feature = "cli")]
 pub(crate) use wording::Wording;
 
-use super::builder::keys;
-use super::part::Tables;
-use super::{Node, Parts};
 use crate::base::error::Effect;
 use crate::base::settings::{Key, Section, Setting};
+use crate::node::{Node, top_level_keys};
 use given::{Given, KeyName, KnownKey, Origin, known, path};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;
+use tables::{Tables, visit_tables};
 use toml::Value;
 
 /// The beginning of all names of environment variables.
@@ -205,8 +205,8 @@ impl Config {
         let name = value("name").and_then(Value::as_str).unwrap_or_default();
         let listed = value("has_peers").and_then(Value::as_array).map_or(0, Vec::len);
         let mut node = Node::new(name, 0, listed.max(MOST_PEERS));
-        self.apply("", keys::keys(), &mut node, &mut problems);
-        Parts::tables(&mut AddParts { config: &self, node: &mut node, problems: &mut problems });
+        self.apply("", top_level_keys(), &mut node, &mut problems);
+        visit_tables(&mut AddParts { config: &self, node: &mut node, problems: &mut problems });
         if !self.values.contains_key(&("", "name")) && !self.is_unreadable {
             problems.push(format!("the key 'name' is missing: write name = \"alpha\", or set {PREFIX}NAME"));
         }
@@ -314,7 +314,6 @@ impl Config {
 
 /// What the serving commands add to a configuration, and read from it. Keys are spelt as in a file: `ring.copies`.
 #[cfg(feature = "cli")]
-#[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "each service needs some of the calls"))]
 impl Config {
     /// Returns the names of the environment variables that [`Config::with_environment`] would read.
     pub(crate) fn variables(others: &[&str]) -> Vec<String> {
@@ -386,7 +385,7 @@ impl Config {
 
     /// Returns the address to listen on, with its port.
     pub(crate) fn listen_address(&self) -> String {
-        super::compose::listen_text(self.get::<String>("listen").as_deref(), self.get("port").unwrap_or(0))
+        crate::node::listen_text(self.get::<String>("listen").as_deref(), self.get("port").unwrap_or(0))
     }
 
     /// Returns what is needed to word the errors of the node's start like this configuration.
@@ -445,7 +444,7 @@ pub fn config_example() -> String {
          # numbers, \"64KiB\" or \"2GB\". Commas separate the items of a list in the environment.\n",
     );
     let node = Node::new("alpha", 0, MOST_PEERS);
-    for key in keys::keys() {
+    for key in top_level_keys() {
         let comment = if (key.write)(&node).is_some() { "" } else { "#" };
         describe(&mut text, key, &node, comment);
     }
@@ -457,7 +456,7 @@ pub fn config_example() -> String {
             S::KEYS.iter().for_each(|key| describe(self.0, key, &S::default(), "#"));
         }
     }
-    Parts::tables(&mut Example(&mut text));
+    visit_tables(&mut Example(&mut text));
     text
 }
 
@@ -469,7 +468,7 @@ fn describe<S>(text: &mut String, key: &Key<S>, section: &S, comment: &str) {
 }
 
 /// Returns the Levenshtein distance between two names.
-pub(super) fn distance(a: &str, b: &str) -> usize {
+fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, from) in a.chars().enumerate() {
@@ -490,6 +489,14 @@ mod tests {
 
     fn problems(text: &str) -> Vec<String> {
         Config::parse(text, "alpha.toml").node().err().map(|error| error.problems).unwrap_or_default()
+    }
+
+    /// Returns the settings that `config` passes to `Node::has_ring`.
+    #[cfg(feature = "ring")]
+    fn ring_of(mut config: Config) -> crate::service::ring::api::Ring {
+        config.clone().node().expect("can be read");
+        config.spread();
+        config.section(&mut Vec::new()).expect("a ring")
     }
 
     #[test]
@@ -529,8 +536,7 @@ mod tests {
             Config::parse("name = \"a\"\nring_dir = \"data/alpha\"\nring_copies = 3\nring_undo = \"1m\"", "flat"),
             Config::parse("name = \"a\"", "environment").with_variables(variables, &[]),
         ] {
-            let node = config.node().expect("can be read");
-            assert_eq!(node.parts.ring.settings(), Some(&wanted));
+            assert_eq!(ring_of(config), wanted);
         }
         assert_eq!(
             problems("name = \"a\"\nring_copies = 3"),
@@ -551,7 +557,7 @@ mod tests {
         let ring = |text: &str, variables: &[(&str, &str)]| {
             let variables = variables.iter().map(|(name, value)| (format!("{PREFIX}{name}"), value.to_string()));
             let config = Config::parse(&format!("name = 'a'\n{text}"), "a.toml").with_variables(variables, &[]);
-            let ring = config.node().expect("can be read").parts.ring.settings().cloned().expect("a ring");
+            let ring = ring_of(config);
             (ring.dir.display().to_string(), ring.token_file.map(|path| path.display().to_string()))
         };
         let pair = |dir: &str, token: &str| (dir.to_string(), Some(token.to_string()));
@@ -568,7 +574,7 @@ mod tests {
         let detectors = |text: &str, variables: Vec<(String, String)>| {
             let config = Config::parse(&format!("name = 'a'\nheartbeat = '1s'\n{text}"), "a.toml");
             let node = config.with_variables(variables, &[]).node().expect("can be read");
-            node.detectors.into_iter().map(|(_, call)| call).collect::<Vec<_>>()
+            node.detector_calls()
         };
         let fixed = "{ timeout = '9s', period = '2s' }";
         assert_eq!(detectors("", vec![]), [".has_phi_detector(8.0, 1s)"]);
@@ -617,7 +623,7 @@ mod tests {
             pairs.map(move |(name, text)| (format!("{PREFIX}{service}{name}"), text.to_string()))
         });
         let config = Config::parse("name = 'alpha'\nport = 1", "alpha.toml").with_variables(variables, &[]);
-        assert_eq!(config.node().expect("reads").port, 1);
+        assert_eq!(config.node().expect("reads").port_and_peer_count().0, 1);
     }
 
     #[test]
@@ -636,8 +642,8 @@ mod tests {
             ("PATH", "/bin"),
         ];
         let node = config.clone().with_variables(variables(&set), &["JSON"]).node().expect("reads");
-        assert_eq!((node.name.as_str(), node.port, node.peers.len()), ("beta", 8888, 2));
-        assert_eq!((node.detectors.len(), node.limits.window_bytes), (1, 1 << 20));
+        assert_eq!((node.name(), node.port_and_peer_count()), ("beta", (8888, 2)));
+        assert_eq!((node.detector_calls().len(), node.configured_window_bytes()), (1, 1 << 20));
         let two = config.clone().with_variables(variables(&[("NODEWRIGHT_PORT", "1\nmost_peers = 2")]), &[]);
         assert_eq!(
             two.node().err().expect("two values").problems,
