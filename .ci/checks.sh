@@ -101,6 +101,16 @@ check_slim() {
 # Some code behind `cfg(not(feature = ..))` is compiled only here.
 check_without_http() { clippy --no-default-features --features cli,documents,ring; }
 
+# Each service builds with only its own feature, so it uses no other service but those that it is built on.
+check_features() {
+    use_target_of_lints
+    local features
+    for features in "" cli,pages documents http ring s3 stego stego_service sharing cloud actors; do
+        echo "--- features: ${features:-none}"
+        clippy --lib --no-default-features --features "$features"
+    done
+}
+
 check_manual() { RUSTDOCFLAGS="--deny warnings" cargo doc --no-deps --locked; }
 
 check_quick_lints() {

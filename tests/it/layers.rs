@@ -1,72 +1,58 @@
-//! Checks the layering of the sources, including inline paths. Imports must point to lower layers.
-//! Code below the drivers must not use threads, sockets, files or clocks.
+//! Checks the layout of the sources, including inline paths: imports point to lower layers, a service is imported only
+//! by what is built on it, and pure code uses no threads, sockets, files or clocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// Top-level modules and their layers. Unlisted modules have no layer yet.
+/// The folders of `src` and their layers. A folder imports only from lower layers.
 const LAYERS: &[(&str, u8)] = &[
-    ("id", 0),
-    ("time", 0),
-    ("codec", 0),
-    ("encoding", 0),
-    ("envelope", 0),
-    ("event", 0),
-    ("error", 0),
-    ("trace", 0),
-    ("lsb", 0),
-    ("image_file", 0),
-    ("lifetime", 0),
-    ("shared_tree", 0),
-    ("settings", 0),
-    ("text", 0),
-    ("words", 0),
-    ("lab", 0),
-    ("invariants", 0),
-    ("connection_limit", 0),
-    ("access_key", 0),
+    ("base", 0),
     ("component", 1),
     ("protocol", 2),
-    ("service", 3),
-    ("runtime", 4),
-    ("transport", 4),
-    ("sim", 4),
-    ("http", 4),
-    ("ring_client", 4),
-    ("ring_gateway", 4),
-    ("tls", 4),
+    ("runtime", DRIVERS),
+    ("sim", DRIVERS),
+    ("web", 4),
     ("node", 5),
-    ("actor", 6),
-    ("topic", 6),
-    ("extensions", 6),
-    ("cli", 6),
-    ("guide", 6),
-    ("main", 6),
+    ("service", SERVICES),
+    ("cli", 7),
+    ("guide", 7),
+    ("main", 7),
+];
+const DRIVERS: u8 = 3;
+const SERVICES: u8 = 6;
+
+/// Each service, with the services that it is built on.
+const BUILT_ON: &[(&str, &[&str])] = &[
+    ("actor", &[]),
+    ("cloud", &["actor", "documents", "ring", "sharing", "stego", "topic"]),
+    ("documents", &[]),
+    ("ring", &[]),
+    ("sharing", &["ring", "stego"]),
+    ("stego", &[]),
+    ("topic", &[]),
 ];
 
-/// Allowed imports within layer 4. The ring's gateway is a front of the HTTP server.
-const NEIGHBOURS: &[(&str, &str)] = &[
-    ("runtime", "transport"),
-    ("ring_client", "tls"),
-    ("ring_gateway", "http"),
-    ("ring_gateway", "tls"),
-    ("http", "tls"),
-    ("http", "transport"),
-    ("tls", "transport"),
-];
+/// The other modules in `service`. Like its `mod.rs`, they may import all services, and no service imports them.
+const KNOW_ALL_SERVICES: &[&str] = &["config", "extensions"];
 
-/// Modules of layer 4 that may use protocols: they answer for the document store, and judge recorded runs.
-const KNOWS_PROTOCOLS: &[&[&str]] = &[&["http"], &["sim", "recorded"]];
-
-/// Modules that name the crate only as its users do. `tests/outside` compiles them in another crate.
+/// Services that name the crate only as its users do. `tests/outside` compiles them in another crate.
 const ON_THE_PUBLIC_API: &[&str] = &["actor", "topic"];
 
-/// Modules that only the feature `lab` opens, or that exist only for old programs.
-const PRIVATE: &[&str] = &["cli", "codec", "node", "protocol", "runtime", "service", "transport"];
+/// Folders that only the feature `lab` opens.
+const PRIVATE: &[&str] = &["base", "cli", "node", "protocol", "runtime", "service", "web"];
 
-/// Paths that only drivers and higher layers may use.
+/// Services without a pure core: they are programs on a running node.
+const WITHOUT_CORE: &[&str] = &["actor", "cloud", "topic"];
+
+/// The modules of a service that may do I/O. All its other modules are its pure core, which also runs in the simulator.
+const SHELL: &[&str] = &["api", "client", "converters", "gateway", "http", "pages"];
+
+/// The part of a driver that may use all protocols, because it judges recorded runs.
+const KNOWS_PROTOCOLS: &[&str] = &["sim", "recorded"];
+
+/// Paths that pure code must not use.
 const DRIVERS_ONLY: &[(&str, &str)] = &[
     ("std::thread", "threads belong to the runtime: ask for a job or a timer"),
     ("std::fs", "files belong to the runtime: ask for a disk operation"),
@@ -90,7 +76,7 @@ const DRIVERS_ONLY: &[(&str, &str)] = &[
 /// Plain value types from restricted modules, allowed in all layers.
 const VALUES: &[&str] = &["std::net::IpAddr", "std::net::Ipv4Addr", "std::net::Ipv6Addr", "std::net::SocketAddr"];
 
-/// Names that only the drivers may use, however they are imported.
+/// Names that pure code must not use, however they are imported.
 const DRIVERS_ONLY_NAMES: &[(&str, &str)] = &[
     ("Instant", "time is handed in: `cx.now()`"),
     ("SystemTime", "time is handed in: `cx.now()`"),
@@ -248,54 +234,90 @@ fn from_root(module: &[&str], path: &str) -> Option<Vec<String>> {
     }
 }
 
-/// Returns the layering violations in the source of `module`.
-fn faults(module: &[&str], source: &str) -> Vec<String> {
-    let mut faults = BTreeSet::new();
-    let Some(own) = layer(module[0]) else {
-        return vec![format!("which layer is `{}`? Add it to the table of this test and to src/README.md", module[0])];
+/// Returns the service that `module` belongs to, with the services that it may import.
+fn service_of(module: &[&str]) -> Option<(&'static str, &'static [&'static str])> {
+    let ["service", name, ..] = module else { return None };
+    BUILT_ON.iter().find(|(service, _)| service == name).copied()
+}
+
+/// Returns whether `module` lies below the drivers, or in the core of a service.
+fn is_pure(module: &[&str]) -> bool {
+    match service_of(module) {
+        Some((name, _)) => !WITHOUT_CORE.contains(&name) && module.get(2).is_none_or(|inner| !SHELL.contains(inner)),
+        None => layer(module[0]).is_some_and(|layer| layer < DRIVERS),
+    }
+}
+
+/// Returns why `module` must not import `target`. Both are paths from the crate's root.
+fn import_fault(module: &[&str], target: &[&str]) -> Option<String> {
+    let (from, to, own) = (module[0], *target.first()?, layer(module[0])?);
+    if target == ["service"] {
+        return None; // `pub(super)` in the first file of a service
+    }
+    let service = service_of(module);
+    if service.is_some_and(|(name, _)| ON_THE_PUBLIC_API.contains(&name)) {
+        return (!target.starts_with(&module[..2])).then(|| ONLY_PUBLIC.into());
+    }
+    let Some(other) = layer(to) else {
+        // A name that `lib.rs` re-exports may come from any layer.
+        let is_hidden = own < SERVICES || service.is_some();
+        return is_hidden.then(|| "name the folder that defines it, so that the layers can be checked".into());
     };
+    if other > own {
+        return Some(format!("imports point down: {from} is in layer {own}, {to} in layer {other}"));
+    }
+    if own == DRIVERS && other == DRIVERS && to != from {
+        return Some("the two drivers do not import each other".into());
+    }
+    let is_other_protocol = to == "protocol" && target.get(1).is_some_and(|name| *name != "link");
+    if own == DRIVERS && is_other_protocol && !module.starts_with(KNOWS_PROTOCOLS) {
+        return Some("the drivers know no protocol but protocol::link: let the node hand it in".into());
+    }
+    let (name, built_on) = service?;
+    if to == "service" && !target.get(1).is_some_and(|other| *other == name || built_on.contains(other)) {
+        return Some("a service imports only the services that it is built on: share code in a lower layer".into());
+    }
+    let does_io = other >= DRIVERS && !is_pure(target);
+    (is_pure(module) && does_io).then(|| "the core of a service imports nothing that does I/O".into())
+}
+
+const ONLY_PUBLIC: &str = "use only the public API: what is missing there, add for everybody";
+
+/// Returns the violations of the layout in the source of `module`.
+fn faults(module: &[&str], source: &str) -> Vec<String> {
+    if layer(module[0]).is_none() {
+        return vec![format!("which layer is `{}`? Add it to LAYERS in this test, and to src/README.md", module[0])];
+    }
+    if let ["service", name, ..] = module
+        && service_of(module).is_none()
+        && !KNOW_ALL_SERVICES.contains(name)
+    {
+        return vec![format!("which services is `{name}` built on? Add it to BUILT_ON in this test")];
+    }
+    let is_on_public_api = service_of(module).is_some_and(|(name, _)| ON_THE_PUBLIC_API.contains(&name));
     let (code, _) = without_tests(&code_only(source));
+    let (mut faults, is_pure) = (BTreeSet::new(), is_pure(module));
     for (line, path) in paths(&code) {
-        let mut fault = |text: String| faults.insert(format!("line {line}: `{path}`: {text}"));
-        if let Some(target) = from_root(module, &path).filter(|target| !target.is_empty()) {
-            let (to, below) = (target[0].as_str(), target.get(1).map(String::as_str));
-            match layer(to) {
-                Some(other) if other > own => {
-                    fault(format!("imports point down: {} is in layer {own}, {to} in layer {other}", module[0]));
-                }
-                Some(4) if own == 4 && to != module[0] && !NEIGHBOURS.contains(&(module[0], to)) => {
-                    fault(format!("{} and {to} are siblings; only runtime may use transport", module[0]));
-                }
-                Some(2)
-                    if own == 4
-                        && !KNOWS_PROTOCOLS.iter().any(|known| module.starts_with(known))
-                        && below.is_some_and(|below| below != "link") =>
-                {
-                    fault("the drivers know no protocol but protocol::link: let the node hand it in".into());
-                }
-                Some(3) if own == 3 && to == module[0] && below != module.get(1).copied() => {
-                    fault("services never import each other: what they share belongs in protocol".into());
-                }
-                _ => {}
-            }
+        let mut fault = |text: String| _ = faults.insert(format!("line {line}: `{path}`: {text}"));
+        if let Some(target) = from_root(module, &path)
+            && let Some(why) = import_fault(module, &Vec::from_iter(target.iter().map(String::as_str)))
+        {
+            fault(why);
         }
-        if ON_THE_PUBLIC_API.contains(&module[0]) {
-            let leaves_module = from_root(module, &path).is_some_and(|to| to.first().is_some_and(|to| to != module[0]));
-            let public = path.strip_prefix("nodewright::").and_then(|rest| rest.split("::").next());
-            if leaves_module || public.is_some_and(|name| PRIVATE.contains(&name)) {
-                fault("use only the public API: what is missing there, add for everybody".into());
-            }
+        let folder = path.strip_prefix("nodewright::").and_then(|rest| rest.split("::").next());
+        if is_on_public_api && folder.is_some_and(|name| PRIVATE.contains(&name)) {
+            fault(ONLY_PUBLIC.into());
         }
-        if own <= 3 {
+        if is_pure {
             let path = path.replacen("core::", "std::", 1);
             for (forbidden, why) in DRIVERS_ONLY.iter().filter(|_| !VALUES.contains(&path.as_str())) {
                 if path == *forbidden || path.strip_prefix(forbidden).is_some_and(|rest| rest.starts_with("::")) {
-                    fault(format!("not below the drivers; {why}"));
+                    fault(format!("not in pure code; {why}"));
                 }
             }
             for (name, why) in DRIVERS_ONLY_NAMES {
                 if path.split("::").any(|part| part == *name) {
-                    fault(format!("not below the drivers; {why}"));
+                    fault(format!("not in pure code; {why}"));
                 }
             }
         }
@@ -342,7 +364,7 @@ fn sources() -> Vec<(String, Vec<String>, String)> {
 }
 
 #[test]
-fn imports_point_down_and_only_drivers_touch_the_machine() {
+fn imports_point_down_and_pure_code_does_no_io() {
     let mut report = String::new();
     for (path, module, source) in SOURCES.iter() {
         let names: Vec<&str> = module.iter().map(String::as_str).collect();
@@ -367,14 +389,27 @@ fn planted_imports_are_caught() {
     let link = &["protocol", "link"];
     check(link, "use crate::node::Node;", &["line 1: `crate::node::Node`: imports point down"]);
     check(link, "\nfn f() { crate::runtime::start() }", &["line 2: `crate::runtime::start`: imports point down"]);
-    check(link, "use crate::{id::Life, sim::{World, Net}};", &["`crate::sim::Net`", "`crate::sim::World`"]);
+    check(link, "use crate::{base::id::Life, sim::{World, Net}};", &["`crate::sim::Net`", "`crate::sim::World`"]);
     check(link, "use super::super::cli::run;", &["`super::super::cli::run`: imports point down"]);
-    check(&["runtime"], "use crate::sim::World;", &["siblings"]);
-    check(&["runtime"], "use crate::protocol::delivery::Delivery;", &["no protocol but"]);
-    check(&["service", "stego"], "use crate::service::ring::Ring;", &["never import each other"]);
-    check(&["actor", "seat"], "use crate::component::Time;", &["only the public API"]);
-    check(&["topic"], "use super::node::Node; use nodewright::protocol::link;", &["public API", "public API"]);
+    check(&["base", "id"], "use crate::component::Context;", &["imports point down"]);
+    check(&["web", "pages"], "use crate::node::Running;", &["imports point down"]);
+    check(&["runtime"], "use crate::sim::World;", &["do not import each other"]);
+    check(&["runtime", "transport"], "use crate::protocol::delivery::Delivery;", &["no protocol but"]);
     check(&["stranger"], "", &["which layer is `stranger`?"]);
+}
+
+#[test]
+fn planted_imports_of_services_are_caught() {
+    check(&["node", "compose"], "use crate::service::ring::api::Ring;", &["imports point down"]);
+    check(&["web", "pages"], "fn f() { crate::service::documents::NAME }", &["imports point down"]);
+    check(&["node"], "use crate::ring::Ring;", &["name the folder that defines it"]);
+    check(&["service", "stego", "api"], "use crate::documents::Find;", &["name the folder that defines it"]);
+    check(&["service", "stego"], "use crate::service::ring::name;", &["that it is built on"]);
+    check(&["service", "ring", "api"], "use super::super::sharing::api;", &["that it is built on"]);
+    check(&["service", "ring", "api"], "use crate::service::config::Config;", &["that it is built on"]);
+    check(&["service", "actor", "host"], "use crate::component::Time;", &["only the public API"]);
+    check(&["service", "topic"], "use super::actor::Actor; use nodewright::protocol::link;", &["public API"; 2]);
+    check(&["service", "stranger"], "", &["which services is `stranger` built on?"]);
 }
 
 #[test]
@@ -387,27 +422,34 @@ fn planted_threads_files_and_clocks_are_caught() {
     check(delivery, "use std::time::{Duration, SystemTime};", &["`std::time::SystemTime`"]);
     check(delivery, "let n = fastrand::u64(..);", &["randomness is handed in"]);
     check(delivery, "use std::collections::HashMap;", &["its order differs"]);
+    let catalog = &["service", "ring", "catalog"];
+    check(catalog, "let t = Instant::now();", &["time is handed in"]);
+    check(catalog, "use std::net::TcpStream;", &["sockets belong to the transport"]);
+    check(catalog, "use crate::runtime::Handle; use crate::node::Node;", &["nothing that does I/O"; 2]);
+    check(catalog, "use super::client::Client;", &["nothing that does I/O"]);
 }
 
 #[test]
 fn what_is_allowed_passes() {
-    check(&["protocol", "link"], "use crate::id::Life; use super::delivery::Delivery;", &[]);
-    check(&["runtime"], "use crate::transport::Links; use crate::protocol::link::Link; use std::thread;", &[]);
-    check(&["id"], "use std::net::{IpAddr, SocketAddr};", &[]);
-    check(&["id"], "// use crate::node::Node;\n/* crate::sim */ const A: &str = \"crate::cli::x\";", &[]);
-    check(
-        &["id"],
-        "const A: &str = r#\"crate::cli \" x\"#; const B: char = '\"'; const C: &str = \"\\\"std::fs\";",
-        &[],
-    );
-    check(&["id"], "#[cfg(test)]\nmod tests { use crate::sim::World; fn f() { { } } }", &[]);
+    let id = &["base", "id"];
+    check(&["protocol", "link"], "use crate::base::id::Life; use super::delivery::Delivery;", &[]);
+    check(&["runtime", "network"], "use super::transport::Links; use crate::protocol::link; use std::thread;", &[]);
+    check(id, "use std::net::{IpAddr, SocketAddr};", &[]);
+    check(id, "// use crate::node::Node;\n/* crate::sim */ const A: &str = \"crate::cli::x\";", &[]);
+    check(id, "const A: &str = r#\"crate::cli \" x\"#; const B: char = '\"'; const C: &str = \"\\\"std::fs\";", &[]);
+    check(id, "#[cfg(test)]\nmod tests { use crate::sim::World; fn f() { { } } }", &[]);
+    check(id, "#[cfg(test)]\nmod tests { }\nuse crate::sim::World;", &["line 3"]);
     check(&["service", "stego"], "use crate::service::stego::Task; use crate::protocol::clock;", &[]);
-    check(&["id"], "#[cfg(test)]\nmod tests { }\nuse crate::sim::World;", &["line 3"]);
+    check(&["service", "ring", "api"], "use crate::node::Node; use std::thread;", &[]);
+    check(&["service", "sharing", "api"], "use crate::service::ring::api::Ring;", &[]);
+    check(&["service", "config"], "use super::ring::api::Ring; use std::fs;", &[]);
+    check(&["service", "topic", "queue"], "use super::Topic; use nodewright::component::Time;", &[]);
+    check(&["cli"], "use crate::service::ring::client::Client; use crate::Node;", &[]);
 }
 
 /// Files outside `component` that handle values of unknown type (`Any`). Remove a file when it uses typed calls; add none.
 const UNTYPED: &[&str] = &[
-    "event",
+    "base::event",
     "runtime::calls",
     "runtime::handle",
     "runtime::active_incarnation",
@@ -491,9 +533,9 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ),
     ("sim", &["disk::faults", "faults"]),
     ("sim", &["network", "node", "queue", "stream", "world"]),
-    ("transport", &["bound", "links"]),
-    ("transport", &["dial", "member_addresses", "reader", "state", "thread_group"]),
-    ("transport", &["peer", "writer"]),
+    ("runtime::transport", &["bound", "links"]),
+    ("runtime::transport", &["dial", "member_addresses", "reader", "state", "thread_group"]),
+    ("runtime::transport", &["peer", "writer"]),
 ];
 
 /// Modules with their imports, and the names that they re-export.
@@ -594,13 +636,14 @@ fn no_new_import_circle() {
 
 #[test]
 fn the_http_server_knows_none_of_its_fronts() {
-    let is_server = |module: &[String]| module.starts_with(&["http".into(), "server".into()]);
+    let is_server = |module: &[String]| module.starts_with(&["web".into(), "server".into()]);
+    let is_tls = |module: &[String]| module.starts_with(&["web".into(), "tls".into()]);
     let imports = &*IMPORTS;
     let files: Vec<_> = imports.named.iter().filter(|(module, _)| is_server(module)).collect();
     assert!(!files.is_empty(), "the server was not found");
     for (module, paths) in files {
         for used in paths.iter().filter_map(|path| imports.defines(path, 0)) {
-            let is_above = ["http", "protocol", "service"].contains(&used[0].as_str()) && !is_server(used);
+            let is_above = ["web", "protocol"].contains(&used[0].as_str()) && !is_server(used) && !is_tls(used);
             assert!(!is_above, "{} imports {}: pass it through `Front`", module.join("::"), used.join("::"));
         }
     }
