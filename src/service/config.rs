@@ -36,7 +36,7 @@ pub const PREFIX: &str = "NODEWRIGHT_";
 const PEER_VARIABLES: [&str; 2] = ["PROFILE", "INVITATION"];
 
 /// Tables that exist only with the feature of the same name.
-const FEATURE_TABLES: [&str; 5] = ["http", "pages", "ring", "stego_service", "sharing"];
+const FEATURE_TABLES: [&str; 6] = ["documents", "http", "pages", "ring", "stego_service", "sharing"];
 
 /// A configuration that cannot be read: file or variable, key, and what is accepted, line by line.
 #[derive(Clone, Debug, PartialEq, Eq)]
