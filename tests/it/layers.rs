@@ -482,7 +482,7 @@ fn values_of_unknown_type_stay_in_component() {
 const READS_OLD_DATA: &[&str] = &[
     "cli::cluster::folder",
     "service::ring::chunk_store::component",
-    "service::ring::chunk_store::start",
+    "service::ring::chunk_store::startup",
     "service::ring::fuzzing",
     "service::ring::member::component",
     "protocol::replicated_log::load_directory",

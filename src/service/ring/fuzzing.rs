@@ -16,8 +16,8 @@ pub fn ring(input: &[u8]) {
     let (chunk, input) = input.split_first().map_or((1, input), |(chunk, rest)| (usize::from(*chunk).max(1), rest));
     let at_once = connection(input, input.len().max(1), false);
     assert_eq!(connection(input, chunk, false), at_once, "cut at {chunk}");
-    for heard in &at_once {
-        match heard {
+    for item in &at_once {
+        match item {
             ParsedInput::Request(request) => printed(request),
             ParsedInput::Refused(refused) => assert!(!refused.text.is_empty(), "says what is wrong"),
             ParsedInput::Body(_) | ParsedInput::BodyEnds => {}
@@ -37,14 +37,14 @@ pub fn ring(input: &[u8]) {
 /// Parses all input of a connection and joins the body chunks. `forgetful` resets the parser after each chunk.
 fn connection(input: &[u8], chunk: usize, forgetful: bool) -> Vec<ParsedInput> {
     let (mut reader, mut all) = (RequestParser::default(), Vec::new());
-    let take = |all: &mut Vec<ParsedInput>, heard| match (all.last_mut(), heard) {
+    let take = |all: &mut Vec<ParsedInput>, item| match (all.last_mut(), item) {
         (Some(ParsedInput::Body(body)), ParsedInput::Body(more)) => *body = [&body[..], &more[..]].concat().into(),
-        (_, heard) => all.push(heard),
+        (_, item) => all.push(item),
     };
     for bytes in input.chunks(chunk) {
         let mut bytes = Bytes::copy_from_slice(bytes);
-        while let Some(heard) = reader.read(&mut bytes) {
-            take(&mut all, heard);
+        while let Some(item) = reader.read(&mut bytes) {
+            take(&mut all, item);
         }
         assert!(bytes.is_empty(), "everything is used up");
         assert!(reader.kept() < HEADER_BYTES_MAX, "less than a line is kept");
@@ -52,7 +52,7 @@ fn connection(input: &[u8], chunk: usize, forgetful: bool) -> Vec<ParsedInput> {
             reader = RequestParser::default();
         }
     }
-    reader.end().into_iter().for_each(|heard| take(&mut all, heard));
+    reader.end().into_iter().for_each(|item| take(&mut all, item));
     all
 }
 

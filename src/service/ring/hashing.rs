@@ -29,8 +29,8 @@ pub fn block_hash(at: u64, block: &[u8]) -> Hash {
 }
 
 /// Returns the offset of block `block` of part `part`, as [`block_hash`] expects it.
-pub fn block_offset(cuts: &PartLayout, part: u16, block: u64) -> u64 {
-    let base = if cuts.is_aligned() { cuts.start(part) } else { 0 };
+pub fn block_offset(layout: &PartLayout, part: u16, block: u64) -> u64 {
+    let base = if layout.is_aligned() { layout.start(part) } else { 0 };
     base + block * BLOCK_BYTES
 }
 
@@ -79,7 +79,7 @@ impl HashTree {
 
 /// Hashes a file while it is streamed.
 pub struct FileHasher {
-    cuts: PartLayout,
+    layout: PartLayout,
     at: u64,
     /// Hashes the current block.
     block: Hasher,
@@ -109,20 +109,20 @@ pub struct BlockHash {
 
 impl FileHasher {
     /// Creates a hasher for a file with this layout.
-    pub fn new(cuts: PartLayout) -> Self {
-        let root = match (cuts.is_aligned(), cuts.size() <= BLOCK_BYTES) {
+    pub fn new(layout: PartLayout) -> Self {
+        let root = match (layout.is_aligned(), layout.size() <= BLOCK_BYTES) {
             (true, true) => RootHasher::One(Hasher::new()),
             (true, false) => RootHasher::Tree(HashTree::default()),
             (false, _) => RootHasher::Apart(Hasher::new()),
         };
-        FileHasher { cuts, at: 0, block: Hasher::new(), part: PartDigest::default(), digests: Vec::new(), root }
+        FileHasher { layout, at: 0, block: Hasher::new(), part: PartDigest::default(), digests: Vec::new(), root }
     }
 
     /// Hashes the next bytes, up to the end of the file, and calls `whole` for each completed block.
     /// Returns the number of bytes consumed.
     pub fn push(&mut self, bytes: &[u8], mut whole: impl FnMut(BlockHash)) -> usize {
         let mut taken = 0;
-        while let Some(piece) = self.cuts.piece_at(self.at) {
+        while let Some(piece) = self.layout.piece_at(self.at) {
             let rest = &bytes[taken..];
             let take = (rest.len() as u64).min(piece.take) as usize;
             if take == 0 {
@@ -131,7 +131,7 @@ impl FileHasher {
             if piece.skip == 0 {
                 self.end_parts(piece.part);
                 self.block = Hasher::new();
-                self.block.set_input_offset(block_offset(&self.cuts, piece.part, piece.block));
+                self.block.set_input_offset(block_offset(&self.layout, piece.part, piece.block));
             }
             let rest = &rest[..take];
             self.block.update(rest);
@@ -165,9 +165,9 @@ impl FileHasher {
         self.at
     }
 
-    /// Returns the digest of the present part, as if that part ended after the bytes so far.
+    /// Returns the digest of the current part, as if that part ended after the bytes so far.
     pub fn finish_part(mut self) -> Hash {
-        if self.cuts.piece_at(self.at).is_some_and(|piece| piece.skip > 0) {
+        if self.layout.piece_at(self.at).is_some_and(|piece| piece.skip > 0) {
             self.part.push(&self.block.finalize_non_root());
         }
         self.part.finish()
@@ -175,10 +175,10 @@ impl FileHasher {
 
     /// The root and the digests of all parts; `None` if bytes are missing.
     pub fn finish(mut self) -> Option<(Hash, Vec<Hash>)> {
-        if self.at < self.cuts.size() {
+        if self.at < self.layout.size() {
             return None;
         }
-        self.end_parts(self.cuts.parts().saturating_add(1));
+        self.end_parts(self.layout.parts().saturating_add(1));
         let root = match self.root {
             RootHasher::One(hasher) | RootHasher::Apart(hasher) => hasher.finalize().into(),
             RootHasher::Tree(mut tree) => {
@@ -203,8 +203,8 @@ pub struct PartHasher {
 
 impl PartHasher {
     /// Creates a hasher for part `part` of a file with this layout.
-    pub fn new(cuts: &PartLayout, part: u16) -> Self {
-        let base = block_offset(cuts, part, 0);
+    pub fn new(layout: &PartLayout, part: u16) -> Self {
+        let base = block_offset(layout, part, 0);
         PartHasher { base, at: 0, block: Hasher::new(), hashes: Vec::new() }
     }
 
@@ -251,8 +251,8 @@ mod tests {
         (0..bytes).map(|at| (at.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 56) as u8).collect()
     }
 
-    fn sums(cuts: PartLayout, content: &[u8], chunk: usize) -> (Hash, Vec<Hash>, Vec<BlockHash>) {
-        let (mut sums, mut blocks) = (FileHasher::new(cuts), Vec::new());
+    fn sums(layout: PartLayout, content: &[u8], chunk: usize) -> (Hash, Vec<Hash>, Vec<BlockHash>) {
+        let (mut sums, mut blocks) = (FileHasher::new(layout), Vec::new());
         for bytes in content.chunks(chunk) {
             assert_eq!(sums.push(bytes, |block| blocks.push(block)), bytes.len());
         }
@@ -262,23 +262,23 @@ mod tests {
     }
 
     fn holds(size: u64, parts: u16, exact: bool, chunk: usize) {
-        let (cuts, content) = (PartLayout::new(size, parts, exact), content(size));
-        let (root, digests, blocks) = sums(cuts, &content, chunk);
-        assert_eq!(root, *blake3::hash(&content).as_bytes(), "{cuts:?}: as b3sum prints it");
+        let (layout, content) = (PartLayout::new(size, parts, exact), content(size));
+        let (root, digests, blocks) = sums(layout, &content, chunk);
+        assert_eq!(root, *blake3::hash(&content).as_bytes(), "{layout:?}: as b3sum prints it");
         assert_eq!(digests.len(), usize::from(parts));
         for part in 1..=parts {
             let own: Vec<&BlockHash> = blocks.iter().filter(|block| block.part == part).collect();
-            assert_eq!(own.len() as u64, cuts.blocks(part));
+            assert_eq!(own.len() as u64, layout.blocks(part));
             let list: Vec<Hash> = own.iter().map(|block| block.hash).collect();
-            assert_eq!(digests[usize::from(part) - 1], part_digest(&list), "{cuts:?} part {part}");
-            let mut sums = PartHasher::new(&cuts, part);
-            let bytes = &content[cuts.start(part) as usize..(cuts.start(part) + cuts.bytes(part)) as usize];
+            assert_eq!(digests[usize::from(part) - 1], part_digest(&list), "{layout:?} part {part}");
+            let mut sums = PartHasher::new(&layout, part);
+            let bytes = &content[layout.start(part) as usize..(layout.start(part) + layout.bytes(part)) as usize];
             bytes.chunks(chunk).for_each(|bytes| sums.push(bytes));
-            assert_eq!((sums.taken(), sums.finish()), (cuts.bytes(part), list));
+            assert_eq!((sums.taken(), sums.finish()), (layout.bytes(part), list));
             for (at, block) in own.iter().enumerate() {
-                let from = (cuts.start(part) + at as u64 * BLOCK_BYTES) as usize;
-                let to = ((cuts.start(part) + cuts.bytes(part)) as usize).min(from + BLOCK_BYTES as usize);
-                assert_eq!(block.hash, block_hash(block_offset(&cuts, part, at as u64), &content[from..to]));
+                let from = (layout.start(part) + at as u64 * BLOCK_BYTES) as usize;
+                let to = ((layout.start(part) + layout.bytes(part)) as usize).min(from + BLOCK_BYTES as usize);
+                assert_eq!(block.hash, block_hash(block_offset(&layout, part, at as u64), &content[from..to]));
             }
         }
     }

@@ -30,7 +30,7 @@ const MAP_HEAD_BYTES: usize = 470;
 /// Separator before the hash in a map key. This byte never occurs in UTF-8.
 const MAP_CUT: u8 = 0xFF;
 
-/// A file name: 1 to 1,024 bytes bytes of UTF-8. Control characters, a leading `/`, and the path
+/// A file name: 1 to 1,024 bytes of UTF-8. Control characters, a leading `/`, and the path
 /// components `.` and `..` are forbidden.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]

@@ -127,9 +127,9 @@ impl PartLayout {
 
     /// Splits the `length` bytes at `offset` into one range per block, in order. Stops at the end of the file.
     pub fn pieces(&self, offset: u64, length: u64) -> impl Iterator<Item = BlockRange> + use<> {
-        let (cuts, mut at, end) = (*self, offset, offset.saturating_add(length));
+        let (layout, mut at, end) = (*self, offset, offset.saturating_add(length));
         std::iter::from_fn(move || {
-            let mut piece = cuts.piece_at(at).filter(|_| at < end)?;
+            let mut piece = layout.piece_at(at).filter(|_| at < end)?;
             piece.take = piece.take.min(end - at);
             at += piece.take;
             Some(piece)
@@ -145,8 +145,8 @@ mod tests {
     const MIB: u64 = BLOCK_BYTES;
 
     fn lengths(size: u64, parts: u16, exact: bool) -> Vec<u64> {
-        let cuts = PartLayout::new(size, parts, exact);
-        (1..=parts).map(|part| cuts.bytes(part)).collect()
+        let layout = PartLayout::new(size, parts, exact);
+        (1..=parts).map(|part| layout.bytes(part)).collect()
     }
 
     #[test]
@@ -183,41 +183,41 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_follow_on_each_other_and_differ_little(cuts in any_cuts()) {
-            let lengths: Vec<u64> = (1..=cuts.parts()).map(|part| cuts.bytes(part)).collect();
-            prop_assert_eq!(lengths.iter().sum::<u64>(), cuts.size());
-            prop_assert_eq!((cuts.start(1), cuts.start(cuts.parts() + 1)), (0, cuts.size()));
+        fn parts_follow_on_each_other_and_differ_little(layout in any_cuts()) {
+            let lengths: Vec<u64> = (1..=layout.parts()).map(|part| layout.bytes(part)).collect();
+            prop_assert_eq!(lengths.iter().sum::<u64>(), layout.size());
+            prop_assert_eq!((layout.start(1), layout.start(layout.parts() + 1)), (0, layout.size()));
             prop_assert!(lengths.is_sorted_by(|a, b| a >= b), "the first take what is left over");
             let apart = lengths[0] - lengths[lengths.len() - 1];
-            let most = if cuts.is_aligned() { 2 * MIB - 1 } else { 1 };
+            let most = if layout.is_aligned() { 2 * MIB - 1 } else { 1 };
             prop_assert!(apart <= most);
-            if cuts.is_aligned() {
-                prop_assert!((1..=cuts.parts()).all(|part| cuts.start(part) % MIB == 0));
+            if layout.is_aligned() {
+                prop_assert!((1..=layout.parts()).all(|part| layout.start(part) % MIB == 0));
             }
         }
 
         #[test]
-        fn pieces_are_the_range(cuts in any_cuts(), offset in 0..41 * MIB, length in 0..5 * MIB) {
+        fn pieces_are_the_range(layout in any_cuts(), offset in 0..41 * MIB, length in 0..5 * MIB) {
             let mut at = offset;
-            for piece in cuts.pieces(offset, length) {
+            for piece in layout.pieces(offset, length) {
                 prop_assert_eq!(piece.at + piece.skip, at);
-                prop_assert_eq!(Some(piece.part), cuts.part_at(at));
+                prop_assert_eq!(Some(piece.part), layout.part_at(at));
                 prop_assert!(piece.take > 0 && piece.skip + piece.take <= piece.bytes && piece.bytes <= MIB);
-                prop_assert_eq!(piece.at, cuts.start(piece.part) + piece.block * MIB);
-                prop_assert!(piece.block < cuts.blocks(piece.part));
+                prop_assert_eq!(piece.at, layout.start(piece.part) + piece.block * MIB);
+                prop_assert!(piece.block < layout.blocks(piece.part));
                 at += piece.take;
             }
-            prop_assert_eq!(at, offset.max(cuts.size().min(offset.saturating_add(length))));
+            prop_assert_eq!(at, offset.max(layout.size().min(offset.saturating_add(length))));
         }
     }
 
     #[test]
     fn the_greatest_size_overflows_nothing() {
         for exact in [false, true] {
-            let cuts = PartLayout::new(u64::MAX, 7, exact);
-            assert_eq!((1..=7).map(|part| cuts.bytes(part)).sum::<u64>(), u64::MAX);
-            assert_eq!(cuts.piece_at(u64::MAX - 1).map(|piece| piece.part), Some(7));
-            assert_eq!(cuts.pieces(u64::MAX - 5, u64::MAX).map(|piece| piece.take).sum::<u64>(), 5);
+            let layout = PartLayout::new(u64::MAX, 7, exact);
+            assert_eq!((1..=7).map(|part| layout.bytes(part)).sum::<u64>(), u64::MAX);
+            assert_eq!(layout.piece_at(u64::MAX - 1).map(|piece| piece.part), Some(7));
+            assert_eq!(layout.pieces(u64::MAX - 5, u64::MAX).map(|piece| piece.take).sum::<u64>(), 5);
         }
     }
 }

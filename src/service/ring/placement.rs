@@ -1,19 +1,21 @@
 //! Placement: chooses the nodes that store the copies of each part.
 //!
-//! **Idea.** Each file records its *placement*: the nodes at the time of its push, in ring order from the entry node.
-//! Part k belongs to node k of the placement, and its backups to the nodes before it. If a node has left, the next node
-//! takes its part, as in successor lists (Stoica et al., *Chord*, SIGCOMM 2001, section 5.2). Only the file's own
-//! placement counts, so nodes that joined later get no requests for the file's parts.
+//! **Idea.** A push takes some nodes in ring order, its *placement*. Part k belongs to node k of the placement, and its
+//! backups to the nodes before it. If a node has left, the next node takes its part, as in successor lists (Stoica et
+//! al., *Chord*, SIGCOMM 2001, section 5.2). `interleave_zones` and `spread_over_zones` then keep the copies of a
+//! chunk in different zones; they change nothing if all nodes share a zone, or no two do. The catalog records the
+//! resulting holders, so a node that joins later gets no requests for the file's parts.
 //!
-//! **Guarantee.** The same placement and members always give the same result. A join changes nothing.
-//! A leave adds at most one replica node to a part, and only to parts that the leaving node stored.
-//! A node that is down remains a member: membership changes only by an explicit decision.
+//! **Guarantee.** The same placement and members always give the same result. A join changes nothing. A leave adds at
+//! most one replica node to a part, and only to parts that the leaving node stored. A node that is down remains a
+//! member: membership changes only by an explicit decision.
 
 use crate::base::id::NodeId;
+use crate::component::Zones;
 use std::collections::BTreeSet;
 
-/// Maximum number of nodes in a file's placement. The limit keeps the manifest short, which has one digest per node.
-/// In a larger ring, a file uses this many nodes, starting at its entry node.
+/// Maximum number of nodes in a file's placement. The limit keeps the extent short, which has one digest per node. In a
+/// larger ring, a file uses this many nodes, starting at its entry node.
 pub const SLOTS_MAX: usize = 20;
 
 /// Returns the nodes that store a part: the owner, then the backups, the nearest first. Only nodes of the placement
@@ -45,6 +47,41 @@ pub fn choose_nodes(ring: &[NodeId], entry: NodeId, most: u16, can_take: impl Fn
     let most = usize::from(most).min(SLOTS_MAX);
     let around = ring[from..].iter().chain(&ring[..from]).copied();
     around.filter(|node| can_take(*node)).take(most).collect()
+}
+
+/// Orders nodes so that the zones alternate. Neighbours, which hold each other's backups, are then in different zones,
+/// and zones of equal size get equal loads.
+pub(super) fn interleave_zones(ring: &[NodeId], zones: &Zones) -> Vec<NodeId> {
+    let mut ranked =
+        Vec::from_iter(ring.iter().enumerate().map(|(at, node)| (zones.beside(*node, &ring[..at]), *node)));
+    // Nodes of older versions name no zone, although they may share one.
+    if ring.iter().all(|node| zones.of(*node).is_some()) {
+        ranked.sort_by_cached_key(|(rank, node)| (*rank, ring.iter().position(|it| zones.of(*it) == zones.of(*node))));
+    }
+    ranked.into_iter().map(|(_, node)| node).collect()
+}
+
+/// Replaces each holder that has the zone of an earlier one, if a node of `ring` has a zone without a copy. `turn` chooses
+/// among such nodes.
+pub(super) fn spread_over_zones(mut holders: Vec<NodeId>, ring: &[NodeId], turn: u64, zones: &Zones) -> Vec<NodeId> {
+    for at in 1..holders.len() {
+        if zones.beside(holders[at], &holders[..at]) > 0 {
+            let free = Vec::from_iter(ring.iter().filter(|node| adds_zone(**node, &holders, zones)));
+            if let Some(chosen) = turn.checked_rem(free.len() as u64) {
+                holders[at] = *free[chosen as usize];
+            }
+        }
+    }
+    holders
+}
+
+/// Returns whether two holders share a zone, although one of `nodes` has a zone without a copy.
+pub(super) fn could_use_more_zones(holders: &[NodeId], mut nodes: impl Iterator<Item = NodeId>, zones: &Zones) -> bool {
+    holders.iter().any(|node| zones.beside(*node, holders) > 1) && nodes.any(|node| adds_zone(node, holders, zones))
+}
+
+fn adds_zone(node: NodeId, holders: &[NodeId], zones: &Zones) -> bool {
+    zones.of(node).is_some() && zones.beside(node, holders) == 0
 }
 
 #[cfg(test)]
@@ -188,5 +225,26 @@ mod tests {
         let moved =
             (1..=3).any(|part| replica_nodes(&todays, part, 2, &members) != replica_nodes(&slots, part, 2, &members));
         assert!(moved, "a join would move parts");
+    }
+
+    proptest! {
+        #[test]
+        fn copies_take_as_many_zones_as_there_are(names in prop::collection::vec("[a-d]", 1..9), copies in 1..5usize, turn: u64) {
+            let ring = Vec::from_iter((0..names.len() as u64).map(NodeId));
+            let zones = Zones::from_iter(ring.iter().copied().zip(names));
+            let before = &ring[..copies.min(ring.len())];
+            let after = spread_over_zones(before.to_vec(), &ring, turn, &zones);
+            prop_assert_eq!(zones.count(after.clone()), copies.min(zones.count(ring.clone())));
+            prop_assert_eq!(Zones::default().count(after.clone()), before.len());
+            prop_assert_eq!(after != before, could_use_more_zones(before, ring.iter().copied(), &zones));
+        }
+    }
+
+    #[test]
+    fn a_node_without_a_zone_attracts_no_copies() {
+        let ring = [0, 1, 2].map(NodeId);
+        let zones = Zones::from_iter(ring[..2].iter().map(|node| (*node, "a".to_string())));
+        assert_eq!(interleave_zones(&ring, &zones), ring);
+        assert_eq!(spread_over_zones(ring[..2].to_vec(), &ring, 0, &zones), ring[..2]);
     }
 }

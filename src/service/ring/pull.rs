@@ -87,7 +87,7 @@ pub enum PullOutput {
     Lost(Unavailable),
 }
 
-/// See [the module](self).
+/// The read of one range of one extent. It does no I/O: see [the module](self).
 pub struct Pull {
     extent: Extent,
     holders: BTreeMap<u16, Vec<NodeId>>,
@@ -98,15 +98,15 @@ pub struct Pull {
     /// For each part, the nodes that reported a complete copy.
     sources: BTreeMap<u16, Vec<NodeId>>,
     /// Planning has succeeded: at some time, every part had a source.
-    stands: bool,
-    /// The source was not asked: see [`Pull::expect_at`].
+    is_planned: bool,
+    /// Whether the part queries were skipped: see [`Pull::expect_at`].
     is_expecting: bool,
     /// The source that comes before all others.
     nearest: Option<NodeId>,
     pieces: VecDeque<BlockRange>,
     ahead: VecDeque<BlockSlot>,
     reports: BTreeSet<FaultReport>,
-    /// Of a planted bug: every block is believed.
+    /// A planted bug: blocks are not verified.
     #[cfg(feature = "lab")]
     believes: bool,
     #[cfg(test)]
@@ -135,7 +135,7 @@ impl Pull {
             asked,
             sums: BTreeMap::new(),
             sources: BTreeMap::new(),
-            stands: false,
+            is_planned: false,
             is_expecting: false,
             nearest: None,
             pieces,
@@ -182,8 +182,8 @@ impl Pull {
         if !self.asked.remove(&(part, node)) {
             return;
         }
-        let vouched = held.filter(|held| self.is_source(part, held));
-        match vouched {
+        let verified = held.filter(|held| self.is_source(part, held));
+        match verified {
             Some(held) => {
                 self.sums.entry(part).or_insert(held.sums);
                 self.sources.entry(part).or_default().push(node);
@@ -214,7 +214,7 @@ impl Pull {
 
     /// Returns whether blocks were requested, because each part had a source.
     pub fn has_begun(&self) -> bool {
-        self.stands
+        self.is_planned
     }
 
     /// Returns `Ok` once every part has a source, or an error if a part is unavailable.
@@ -235,8 +235,8 @@ impl Pull {
     /// at most [`AHEAD_MAX`]. A holder that `is_busy` is asked only if all sources are.
     pub fn next_fetch(&mut self, ahead: usize, is_busy: impl Fn(NodeId) -> bool) -> Option<Fetch> {
         // A part that becomes unavailable later is reported only when the read reaches it.
-        self.stands |= matches!(self.plan(), Some(Ok(())));
-        if !self.stands {
+        self.is_planned |= matches!(self.plan(), Some(Ok(())));
+        if !self.is_planned {
             return None;
         }
         let ahead = ahead.clamp(1, AHEAD_MAX);
@@ -296,7 +296,7 @@ impl Pull {
         }
     }
 
-    /// Returns whether blocks have arrived or are under way.
+    /// Returns whether blocks have arrived or are in flight.
     pub(crate) fn holds_blocks(&self) -> bool {
         self.ahead.iter().any(|slot| slot.asked.is_some() || slot.bytes.is_some())
     }

@@ -1,11 +1,11 @@
-//! The status of a rebalance, as stored in the map. A rebalance moves files to the current ring.
-//! The [`member`](super::member) module does the moves.
+//! The status of a rebalance, as stored in the catalog. A rebalance evens out the bytes that the nodes hold. The
+//! [`member`](super::member) on the log's leader moves the chunks.
 
 use super::text::RebalanceRate;
 use serde::{Deserialize, Serialize};
 
 /// The default rate, in bytes per second.
-pub(super) const USUAL_RATE: u64 = 32 << 20;
+pub(super) const DEFAULT_RATE: u64 = 32 << 20;
 
 /// The state of a rebalance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ impl RebalanceStatus {
             RebalanceRate::Status => None,
             RebalanceRate::Stop if !running => None,
             RebalanceRate::Stop => Some(RebalanceStatus { state: RebalanceState::Stopped, ..self.clone() }),
-            RebalanceRate::Usual => Some(start(USUAL_RATE)),
+            RebalanceRate::Usual => Some(start(DEFAULT_RATE)),
             RebalanceRate::Bytes(bytes) => Some(start(bytes.max(1))),
         }
     }
@@ -74,7 +74,7 @@ mod tests {
         assert_eq!((stopped.state, stopped.moved), (RebalanceState::Stopped, 3));
         assert_eq!(stopped.apply_request(RebalanceRate::Stop), None, "nothing is to be stopped");
         let anew = stopped.apply_request(RebalanceRate::Usual).expect("it begins");
-        assert_eq!((anew.state, anew.moved, anew.rate), (RebalanceState::Running, 0, USUAL_RATE));
+        assert_eq!((anew.state, anew.moved, anew.rate), (RebalanceState::Running, 0, DEFAULT_RATE));
         assert_eq!(running.apply_request(RebalanceRate::Status), None);
     }
 }

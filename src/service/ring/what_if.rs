@@ -18,7 +18,7 @@ pub struct AvailabilitySummary {
 }
 
 impl AvailabilitySummary {
-    /// Adds a file of a ring with so many `nodes`.
+    /// Counts `file`, in a ring of `nodes` nodes. `serves` says whether a node would serve its copy of a part.
     pub fn add(&mut self, file: &File, nodes: usize, serves: impl Fn(NodeId, PartId) -> bool) {
         let copies = |part: FilePart<'_>| part.chunk.holders.iter().filter(|node| serves(**node, part.id)).count();
         let fewest = file.parts().map(copies).min();

@@ -270,7 +270,7 @@ fn a_file_whose_record_is_lost_is_recognised_by_its_digest() {
 #[test]
 fn a_full_disk_refuses_serves_on_and_can_be_emptied() {
     for size in [5000, 70_000] {
-        let mut world = world(1, Config { ballast_bytes: 30_000, ..planted(None) });
+        let mut world = world(1, Config { reserve_bytes: 30_000, ..planted(None) });
         world.set_disk_space(NODE, Some(400_000));
         let chunks = Vec::from_iter((1..).map(|number| Chunk::new(number, size)).take_while(|it| it.store(&mut world)));
         assert_eq!(Chunk::new(999, size).put(&mut world, Durability::Strict), Some(Err(StoreError::Full)));
@@ -285,7 +285,7 @@ fn a_full_disk_refuses_serves_on_and_can_be_emptied() {
 #[test]
 fn deleting_a_few_small_chunks_makes_room_on_a_full_disk() {
     for every in [3, 8] {
-        let mut world = world(1, Config { ballast_bytes: 110_000, pack_bytes: 100_000, ..Config::default() });
+        let mut world = world(1, Config { reserve_bytes: 110_000, pack_bytes: 100_000, ..Config::default() });
         world.set_disk_space(NODE, Some(600_000));
         let chunks = Vec::from_iter((1..).map(|number| Chunk::new(number, 3000)).take_while(|it| it.store(&mut world)));
         chunks.iter().step_by(every).for_each(|chunk| assert!(chunk.delete(&mut world)));
@@ -315,7 +315,7 @@ fn chunks_that_come_and_go_do_not_fill_the_disk() {
 /// An announced size takes no room from others.
 #[test]
 fn a_chunk_that_cannot_fit_is_refused_and_others_are_taken() {
-    let (mut world, small) = (world(1, Config { ballast_bytes: 1 << 20, ..Config::default() }), Chunk::new(1, 700));
+    let (mut world, small) = (world(1, Config { reserve_bytes: 1 << 20, ..Config::default() }), Chunk::new(1, 700));
     world.set_disk_space(NODE, Some(10 << 20));
     let head = Head { layout: PartLayout::new(400 << 30, 1, true), ..Chunk::new(2, 0).head };
     assert_eq!(

@@ -155,7 +155,7 @@ impl RingHandle {
         Ok(rows)
     }
 
-    /// Lists the next files behind `after`. Also returns where the list goes on, unless it has ended.
+    /// Lists the next files after `after`. Also returns where the list goes on, unless it has ended.
     pub(crate) fn page(
         &self,
         verb: fn(ListRequest) -> RingRequest,

@@ -27,8 +27,8 @@ use toml::Value;
 /// The id of the part that [`Node::has_ring`] adds.
 pub(crate) const PART: PartId = PartId::new(50, "ring");
 
-/// Size of the ballast file, which reserves space for deletions on a full disk.
-const BALLAST_BYTES: u64 = 16 << 20;
+/// Size of the disk reserve, which allows deletions on a full disk.
+const RESERVE_BYTES: u64 = 16 << 20;
 
 settings! {
     /// File store: large files in parts, with copies on several nodes. Clients use the node's port.
@@ -194,7 +194,7 @@ impl Part for RingPart {
             mutant: None,
         };
         let store = chunk_store::Config {
-            ballast_bytes: BALLAST_BYTES,
+            reserve_bytes: RESERVE_BYTES,
             visible_parts: ring.visible_parts,
             ..Default::default()
         };

@@ -10,12 +10,14 @@ use serde::Serialize;
 /// The catalog's channel in the log.
 pub const CHANNEL: Kind = Kind::of("ring.catalog");
 
+/// Encodes a value as the log and the tables store it.
 pub fn encoded(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::new();
     put_head(&mut bytes, value);
     bytes
 }
 
+/// Returns the call that proposes `command`.
 pub fn proposal(command: &Command) -> Propose {
     Propose { channel: CHANNEL, command: encoded(command).into(), key: None }
 }
@@ -28,6 +30,7 @@ pub fn outcome(reply: &[u8]) -> Result<Outcome, Refusal> {
     postcard::from_bytes(reply).unwrap_or(Err(Refusal::Invalid))
 }
 
+/// Returns the call that asks `query`.
 pub fn question(query: &Query, level: Consistency) -> log::Query {
     log::Query { channel: CHANNEL, query: encoded(query).into(), level }
 }

@@ -1,6 +1,5 @@
 //! The catalog's entries in the log, and their outcomes.
 
-use super::barrier::Barrier;
 use super::content::{Extent, File, Labels};
 use super::query::RingNode;
 use crate::base::id::{Incarnation, NodeId};
@@ -13,7 +12,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A change of the catalog. `undo_ms` is how long the content that it displaces can be brought back.
+/// A change of the catalog. `undo_ms` is the time for which the replaced or deleted content can be brought back. A
+/// "level" is the [cluster level](crate::protocol::replicated_log) from which on all replicas know the command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
     /// Opens the pushes of an entry node from the number `first` on, which it has never used. Ends all other pushes of
@@ -22,11 +22,12 @@ pub enum Command {
         entry: Incarnation,
         first: u64,
     },
-    /// Ends all pushes of an entry node.
+    /// Ends all pushes of an entry node that has died or restarted.
     Revoke(Incarnation),
     /// Ends the pushes that an entry node has given up.
     Settle(Incarnation, Settlement),
-    /// Makes an open push the content of a file. The settlement must end that push, and applies also after a refusal.
+    /// Makes an open push the content of a file. The settlement must end that push. It applies even if the file is
+    /// refused.
     Store {
         file: NewFile,
         extent: Extent,
@@ -43,14 +44,15 @@ pub enum Command {
         name: FileName,
         undo_ms: u64,
     },
-    /// Adds a file of a lost log, at most once. A known name stays, unless its content was restored too, and is older.
-    /// The outcome is `Done` instead of a version if it is unknown which is older; an undo then gives the other one.
+    /// For `NODE REBUILD`: adds a file that a disk knows from a lost log, at most once. An existing file is replaced
+    /// only if it was restored too, and is older. If it is unknown which of the two is older, the outcome is `Done`
+    /// instead of a version, and an undo switches to the other content.
     Restore {
         name: FileName,
         file: File,
     },
-    /// Begins an upload, which is named by an open push without chunks. If it `follows_push`, it ends with that push.
-    /// Otherwise it ends after seven idle days.
+    /// Begins an upload, whose id is that of an open push without chunks. With `follows_push`, the upload ends when
+    /// that push does. Otherwise it ends after seven idle days.
     BeginUpload {
         id: PushId,
         name: FileName,
@@ -82,7 +84,8 @@ pub enum Command {
         from: RebalanceStatus,
         to: RebalanceStatus,
     },
-    /// Adds files of the first ring, also beyond the budget. Only before `Open`.
+    /// Adds files from the [old format](crate::service::ring::old_data), regardless of the memory limit. Allowed only
+    /// before `Open`.
     Import(Vec<FirstFile>),
     /// Ends the import. Until then, members serve no files.
     Open {
@@ -91,7 +94,7 @@ pub enum Command {
     },
     /// Forgets all files and nodes, because the state was restored from a backup without their disks.
     Clear,
-    /// Adds the milliseconds that `passed` since the catalog's clock showed `clock`, and expires what is due.
+    /// Advances the catalog's clock by `passed` milliseconds, if it still shows `clock`, and expires what is due.
     Pass {
         clock: u64,
         passed: u64,
@@ -124,13 +127,13 @@ pub enum Command {
     SetLabels {
         name: FileName,
         expected: u64,
-        /// The [digest](Labels::digest) of the present labels. The version does not show a change of these.
+        /// The [digest](Labels::digest) of the current labels. The version does not show a change of these.
         replaces: Hash,
         labels: Labels,
         mtime_ms: u64,
     },
-    /// Applies an encoded command that has a [target](Command::target), unless that has changed behind the index
-    /// `seen`. A refusal for that reason leaves the command's push open. Needs level 3.
+    /// Applies the encoded `command`, unless its [target](Command::target) has changed after the index `seen`. A
+    /// refusal for that reason leaves the command's push open, so that the node can propose it again. Needs level 3.
     Guarded {
         seen: u64,
         command: Bytes,
@@ -150,7 +153,7 @@ impl Command {
     pub fn target(&self) -> Option<Target<'_>> {
         use Command::*;
         let (name, expected) = match self {
-            // The extents of a stream have no tag, and nobody replaces them.
+            // Only a client's parts have a tag. The extents of a stream are never replaced, so they need no guard.
             AddExtent { upload, number, tag: Some(_), .. } => return Some(Target::Part(*upload, *number)),
             Store { file, .. }
             | StoreIn { file, .. }
@@ -168,13 +171,13 @@ impl Command {
 
 /// See [`Command::target`].
 pub enum Target<'a> {
-    /// With what the client expects of it.
+    /// A file, with the version that the client expects.
     File(&'a FileName, Option<ExpectedVersion>),
     /// The numbered part of an upload.
     Part(PushId, u16),
 }
 
-/// A content of the first ring.
+/// A content that is imported from the old format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FirstFile {
     pub name: FileName,
@@ -182,7 +185,7 @@ pub struct FirstFile {
     pub place: Place,
 }
 
-/// Whether a content is current. Otherwise, an undo can bring it back for so many milliseconds.
+/// Whether an imported content is current. Otherwise, the milliseconds for which an undo can bring it back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Place {
     Current,
@@ -197,7 +200,8 @@ pub struct Settlement {
     pub except: BTreeSet<u64>,
 }
 
-/// The name under which new bytes are stored, and what is known about them as a whole.
+/// The name and the metadata of a file that is being stored. The catalog makes a [`Content`](super::content::Content)
+/// of it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NewFile {
     pub name: FileName,
@@ -224,16 +228,29 @@ pub struct Completion {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartMove {
     pub part: PartId,
-    /// The part is left out if it has other holders by now: a node that seems to have it might get no put.
+    /// The holders that the leader has seen. If they have changed, the part is skipped: the leader would send no put to
+    /// a node that it wrongly takes for a holder.
     pub from: Vec<NodeId>,
-    /// If this equals `from`, the part's earlier move only ends.
+    /// The new holders. If they equal `from`, the command only cancels the part's pending move.
     pub to: Vec<NodeId>,
+}
+
+/// A write barrier: counts as a change of some files, without changing them. So [guarded](Command::Guarded) writes that
+/// are still in flight are refused, and a client can rely on what it reads next.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Barrier {
+    /// The name of a file, or of a folder with its `/`. The empty name is the whole ring.
+    pub place: String,
+    /// Whether the barrier also stops writes that would create a file.
+    pub stops_new: bool,
 }
 
 /// A change of one node of the ring.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum NodeChange {
-    /// The node has this address. A new node, or one that has left, becomes a member at the place of its address.
+    /// The node has this address. A new node, or one that has left, becomes a member, and its address decides its
+    /// position in the ring.
     Enter(String),
     /// The node comes directly before this one.
     Precede(NodeId),
@@ -292,7 +309,7 @@ pub enum Refusal {
     NoFolder,
     #[error("the folder is not empty")]
     NotEmpty,
-    /// Names the index of that change.
+    /// The guard has stopped the command, because its target was changed at this index.
     #[error("another change of the file came first")]
     Overtaken(u64),
 }

@@ -1,4 +1,8 @@
-//! What the catalog knows about the bytes of a file.
+//! The metadata of a file: its [`Content`], the [`Extent`]s that locate its bytes, and the [`Description`] that clients
+//! get.
+//!
+//! These types are stored in the log, in snapshots and in the chunk stores, in an encoding without field names. So a
+//! new field changes stored data: see [Adding to a file's metadata](crate::service::ring#adding-to-a-files-metadata).
 
 use crate::base::id::NodeId;
 use crate::service::ring::hashing::Hash;
@@ -35,7 +39,7 @@ pub struct Extent {
     pub copies: u8,
 }
 
-/// What a client says about its bytes. The ring only stores it.
+/// Metadata that a client attaches to a file. The ring stores it without interpreting it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Labels {
     /// For example the MD5 that an S3 client expects. At most 256 bytes.
@@ -47,7 +51,7 @@ pub struct Labels {
 /// One version of a file.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Content {
-    /// The index of the entry that wrote it, or the previous version plus one if that is higher.
+    /// The index of the log entry that wrote it, or the previous version plus one if that is higher.
     pub version: u64,
     /// The length in bytes.
     pub size: u64,
@@ -64,7 +68,7 @@ pub struct Content {
     pub is_restored: bool,
 }
 
-/// What clients learn about a content.
+/// The part of a [`Content`] that clients get, as JSON.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Description {
     pub version: u64,
@@ -121,7 +125,7 @@ impl Extent {
 }
 
 impl Labels {
-    /// Returns a hash by which a change names the labels that it replaces.
+    /// Returns a hash of the labels, so that a change can be conditional on them.
     pub fn digest(&self) -> Hash {
         let mut bytes = Vec::new();
         crate::base::codec::put_head(&mut bytes, self);
@@ -176,7 +180,7 @@ impl File {
         self.extents.first().map_or(0, |extent| extent.copies)
     }
 
-    /// Returns the number of copies that each part can have in a ring of so many `nodes`.
+    /// Returns the number of copies that each part can have in a ring of `nodes` nodes.
     pub fn wanted_copies(&self, nodes: usize) -> usize {
         nodes.min(self.copies().into())
     }

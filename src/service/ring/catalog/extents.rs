@@ -12,17 +12,17 @@ use std::collections::BTreeMap;
 /// Maximum number of parts that are being moved.
 const MOVES_MAX: usize = 10_000;
 
-/// See the module.
+/// The extents, the pending moves, and totals that are derived from them.
 #[derive(Clone, Default)]
 pub(super) struct Extents {
-    /// A holder needs the name for its folders.
+    /// Each extent with the name of its file, which holders need for the visible names.
     by_push: Table<(FileName, Extent)>,
     moves: Table<PendingMove>,
     /// All pushes that this log has restored, also those whose extents are gone.
     restored: Table<()>,
-    /// Only nodes that hold something.
+    /// The chunks of each node that holds any.
     totals: BTreeMap<NodeId, Totals>,
-    /// Each extent once, however many copies it has.
+    /// The totals of all extents, without counting their copies.
     sum: Totals,
 }
 
@@ -73,8 +73,8 @@ impl Extents {
         self.by_push.contains(&push_key(push))
     }
 
-    /// Returns whether a push of a lost log may get an extent. It may only once: a replica that has seen the extent go
-    /// takes its chunks for garbage.
+    /// Returns whether a push of a lost log may be restored. That is allowed only once: a lagging replica that has seen
+    /// the extent disappear would take its chunks for garbage.
     pub(super) fn may_restore(&self, push: PushId) -> bool {
         !self.contains(push) && !self.restored.contains(&push_key(push))
     }

@@ -1,7 +1,7 @@
 //! The contents of each name: the current one, and up to two that an undo can bring back.
 //!
-//! Older contents have a table of their own, so a page of the list costs the same however many files were deleted.
-//! Each change returns the contents that no name has any more; the caller passes them to [`Files::release`].
+//! Older contents have a table of their own, so a page of the list costs the same however many files were deleted. Each
+//! change returns the contents that have lost their last reference; the caller passes them to [`Files::release`].
 
 use super::command::{Refusal, Target};
 use super::content::{Content, Labels};
@@ -12,21 +12,25 @@ use crate::service::ring::name::FileName;
 use crate::service::ring::text::ExpectedVersion;
 use serde::{Deserialize, Serialize};
 
-/// A recovery goes on at the microseconds since 1970. A log that began empty never has such an index.
+/// A recovered log continues at an index that equals the microseconds since 1970. A log that began empty never reaches
+/// this index.
 const RECOVERED_INDEX_MIN: u64 = 1 << 40;
 
-/// How a content has stopped being current.
+/// The kind of a row in the table of older contents. The first three say how a content stopped being current. The
+/// others reuse the table, and its expiry, for bookkeeping.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Displaced {
     Deleted,
     Replaced,
     /// Replaced by equal bytes. No undo brings it back, but running downloads still read it. From level 3 on.
     Repeated,
-    /// No content: its version is that of a change which has left no other trace. From level 3 on.
+    /// A marker for guards. Its version is the index of a change that left no version of its own, such as new labels.
+    /// From level 3 on.
     Traced,
-    /// No content: a backup needs all contents up to its version. From level 3 on.
+    /// A marker for a running backup, which needs all contents up to the row's version. From level 3 on.
     Hold,
-    /// A content that a backup needs, under its first push. The row gets the pushes when no other row has them.
+    /// A content that a backup needs, keyed by its first push. The row takes over the pushes when the content's last
+    /// other row goes.
     Held,
 }
 
@@ -37,18 +41,18 @@ struct OlderContent {
     until: u64,
 }
 
-/// A row of a list, before its holder is known.
-pub(super) enum Found {
+/// A row of a listing, before the holders of its file are looked up.
+pub(super) enum ListRow {
     File(FileName, Content),
     Folder(String),
 }
 
-impl Found {
+impl ListRow {
     /// Leaves out the attributes, which would make a page long.
     pub(super) fn described(self) -> ListEntry {
         match self {
-            Found::Folder(name) => ListEntry::Folder(name),
-            Found::File(name, mut content) => {
+            ListRow::Folder(name) => ListEntry::Folder(name),
+            ListRow::File(name, mut content) => {
                 content.labels.attributes.clear();
                 ListEntry::File(name, content.description())
             }
@@ -56,12 +60,12 @@ impl Found {
     }
 }
 
-/// See the module.
+/// The current and the older contents, by name.
 #[derive(Clone, Default)]
 pub(super) struct Files {
     current: Table<Content>,
     older: Table<OlderContent>,
-    /// One row for each older content, in the order of their ends.
+    /// One row for each older content, ordered by the time at which it expires.
     deadlines: Table<(u64, Displaced)>,
     totals: Totals,
 }
@@ -70,7 +74,8 @@ fn key(name: &FileName) -> &[u8] {
     name.as_str().as_bytes()
 }
 
-/// No name begins with a zero.
+/// Returns the key of the marker for `target`. That of an upload's part begins with the byte 0, which no file name
+/// does.
 pub(super) fn trace_key(target: &Target<'_>) -> Vec<u8> {
     match *target {
         Target::File(name, _) => key(name).into(),
@@ -78,7 +83,7 @@ pub(super) fn trace_key(target: &Target<'_>) -> Vec<u8> {
     }
 }
 
-/// Returns the key under which a barrier is traced. No name begins with a one or a two either.
+/// Returns the key of a barrier's marker. It begins with the byte 1 or 2, which no file name does.
 pub(super) fn barrier_key(place: &str, stops_new: bool) -> Vec<u8> {
     [&[1 + u8::from(stops_new)], place.as_bytes()].concat()
 }
@@ -88,7 +93,8 @@ fn places_of(name: &str) -> impl Iterator<Item = &str> {
     ["", name].into_iter().chain(name.match_indices('/').map(|(at, _)| &name[..=at]))
 }
 
-/// Returns the row of a hold that has begun at the index `begun`, or of a content for which that is the newest hold.
+/// Returns a `Hold` or `Held` row. It reuses `size` for the index `begun` at which the hold began; for `Held`, the
+/// newest hold that covers the content.
 fn hold_row(version: u64, begun: u64) -> Content {
     Content { version, size: begun, ..Content::default() }
 }
@@ -101,7 +107,7 @@ fn older_key(name: &[u8], how: Displaced) -> Vec<u8> {
     [&[how as u8], name].concat()
 }
 
-/// The name follows at [`NAME_AT`].
+/// Returns the key of a row in `deadlines`. The name begins at the byte [`NAME_AT`].
 fn deadline_key(name: &[u8], how: Displaced, until: u64) -> Vec<u8> {
     [&until.to_be_bytes()[..], &older_key(name, how)].concat()
 }
@@ -147,8 +153,8 @@ impl Files {
         Ok(older.into_iter().chain([found]).flatten().fold(at, |next, known| next.max(known.saturating_add(1))))
     }
 
-    /// Returns the version of the last change of `target`, or 0 if that has left no trace. The version of a restored
-    /// file says nothing while it is ahead of the index `at`.
+    /// Returns the version of the last change of `target`, or 0 if none is remembered. Versions from the index `at` on
+    /// are ignored: they belong to files that were restored from another log.
     pub(super) fn changed_at(&self, target: &Target<'_>, at: u64) -> u64 {
         let (name, contents) = match target {
             Target::File(name, _) => (Some(name.as_str()), [self.get(name), self.get_older(name, Displaced::Deleted)]),
@@ -168,12 +174,13 @@ impl Files {
             .unwrap_or(0)
     }
 
-    /// Lets [`Files::changed_at`] know a change `until` that time. The target is given by its [`trace_key`] or [`barrier_key`].
+    /// Writes a marker, so that [`Files::changed_at`] sees a change `until` that time. `target` is a [`trace_key`] or a
+    /// [`barrier_key`].
     pub(super) fn trace(&mut self, target: &[u8], version: u64, until: Option<u64>) {
         self.keep_under(target, Displaced::Traced, Content { version, ..Content::default() }, until);
     }
 
-    /// Makes `content` current. The one before stays `until` that time, if there is one.
+    /// Makes `content` current. The previous content stays for an undo `until` that time; with `None` it goes at once.
     pub(super) fn put(&mut self, name: &FileName, content: &Content, until: Option<u64>) -> Vec<Content> {
         let mut gone = Vec::from_iter(self.take_older(key(name), Displaced::Deleted));
         if let Some(before) = self.take_current(name) {
@@ -195,7 +202,7 @@ impl Files {
         gone
     }
 
-    /// Changes what is said about the current content.
+    /// Replaces the labels and the time of the current content.
     pub(super) fn relabel(&mut self, name: &FileName, labels: Labels, mtime_ms: u64) {
         if let Some(content) = self.get(name) {
             self.current.insert(key(name), &Content { labels, mtime_ms, is_restored: false, ..content });
@@ -207,7 +214,7 @@ impl Files {
         self.current.below(key(folder)).map(|(name, _)| name)
     }
 
-    /// Returns whether the newest content of this name is still here, be it deleted.
+    /// Returns whether the newest content of this name still exists, as the current or the deleted one.
     pub(super) fn has_newest(&self, name: &FileName) -> bool {
         self.current.contains(key(name)) || self.older.contains(&older_key(key(name), Displaced::Deleted))
     }
@@ -238,8 +245,9 @@ impl Files {
         !has_older && self.get(name).is_none_or(|known| known.is_restored && known.version < version)
     }
 
-    /// Returns whether a content of a lost log is newer than all that a recovered log knows of its name. That log goes on
-    /// above all lost versions, so later changes of clients stay. The times keep out the contents of a still earlier log.
+    /// Returns whether `content` was written in the lost tail of a recovered log, and is newer than all that the
+    /// catalog knows of its name. A recovered log continues above all lost versions, so what clients have written since
+    /// wins. Comparing the times too rejects contents from a still earlier log.
     pub(super) fn was_lost(&self, name: &FileName, content: &Content, at: u64) -> bool {
         let [deleted, replaced] = [Displaced::Deleted, Displaced::Replaced].map(|how| self.get_older(name, how));
         let mut known = [self.get(name), deleted, replaced].into_iter().flatten();
@@ -266,7 +274,8 @@ impl Files {
         })
     }
 
-    /// Returns whether the place for an undo has a restored content that is not proven to be older than `content`.
+    /// Returns whether restoring `content` would push a restored content out of the undo slot, although that one may be
+    /// the newer.
     pub(super) fn would_drop_a_candidate(&self, name: &FileName, content: &Content) -> bool {
         let is_older = |it: &Content| it.version < content.version && it.mtime_ms <= content.mtime_ms;
         self.get_older(name, Displaced::Replaced).is_some_and(|it| it.is_restored && !is_older(&it))
@@ -298,7 +307,8 @@ impl Files {
     fn take_current(&mut self, name: &FileName) -> Option<Content> {
         let content = self.current.remove(key(name))?;
         self.totals.remove(content.size);
-        // Only now is the version known under which a backup has seen the content: a deletion gives it another one.
+        // Note now whether a backup needs this content. Later it is too late, because a deletion gives the content a
+        // new version.
         if let Some((first, (until, begun))) = content.pushes.first().zip(self.held(content.version, u64::MAX)) {
             // After an undo, an earlier backup may still need the content under its first version.
             let version = self.take_older(&push_key(*first), Displaced::Held).map_or(content.version, |it| it.version);
@@ -314,14 +324,15 @@ impl Files {
         self.keep_under(&key, Displaced::Hold, hold_row(through, begun), until);
     }
 
-    /// Returns the last end and the last beginning of the holds that cover `version`, and have begun up to that index.
+    /// Considers the holds that cover `version` and began up to the index `begun_by`. Returns their latest expiry and
+    /// their latest beginning.
     fn held(&self, version: u64, begun_by: u64) -> Option<(u64, u64)> {
         let holds = self.older.below(&[Displaced::Hold as u8]).map(|(_, hold)| hold);
         let covering = holds.filter(|hold| version <= hold.content.version && begun_of(&hold.content) <= begun_by);
         covering.map(|hold| (hold.until, begun_of(&hold.content))).reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))
     }
 
-    /// Returns the pushes of a content that no name has any more, unless a backup needs them.
+    /// Takes a content that has lost its last reference. Returns its pushes for removal, unless a backup needs them.
     pub(super) fn release(&mut self, gone: Content) -> Vec<PushId> {
         let Some(key) = gone.pushes.first().map(|first| older_key(&push_key(*first), Displaced::Held)) else {
             return Vec::new();
@@ -343,7 +354,7 @@ impl Files {
         self.deadlines.rows().len() > 0
     }
 
-    /// Ends one row whose time is over. Returns the pushes that nothing needs any more.
+    /// Removes one expired row. Returns the pushes that nothing needs any more.
     pub(super) fn take_due(&mut self, clock: u64) -> Option<Vec<PushId>> {
         let (key, (_, how)) = self.deadlines.after(&[]).next().filter(|(_, (until, _))| *until <= clock)?;
         let name = key.get(NAME_AT..)?.to_vec();
@@ -360,16 +371,16 @@ impl Files {
     }
 
     /// Iterates over the deleted files of a list.
-    pub(super) fn deleted(&self, query: &ListQuery) -> impl Iterator<Item = Found> {
+    pub(super) fn deleted(&self, query: &ListQuery) -> impl Iterator<Item = ListRow> {
         let [prefix, after] = [&query.prefix, &query.after].map(|name| older_key(name, Displaced::Deleted));
         let first = prefix.clone();
         let rows = self.older.seek(move |key| *key < *first || *key <= *after);
         rows.take_while(move |(key, _)| key.starts_with(&prefix))
-            .filter_map(|(key, older)| Some(Found::File(FileName::from_bytes(&key[1..]).ok()?, older.content)))
+            .filter_map(|(key, older)| Some(ListRow::File(FileName::from_bytes(&key[1..]).ok()?, older.content)))
     }
 
     /// Iterates over the files and folders of a list. Each row costs one search, however many files its folder has.
-    pub(super) fn list(&self, query: &ListQuery) -> impl Iterator<Item = Found> {
+    pub(super) fn list(&self, query: &ListQuery) -> impl Iterator<Item = ListRow> {
         let mut after = query.after.clone();
         std::iter::from_fn(move || {
             let passed = folder_of(&after, query);
@@ -379,14 +390,14 @@ impl Files {
             let (name, content) = self.current.seek(is_before).next().filter(|it| it.0.starts_with(&query.prefix))?;
             after = name.to_vec();
             match folder_of(name, query) {
-                Some(folder) => Some(Found::Folder(String::from_utf8_lossy(folder).into_owned())),
-                None => Some(Found::File(FileName::from_bytes(name).ok()?, content)),
+                Some(folder) => Some(ListRow::Folder(String::from_utf8_lossy(folder).into_owned())),
+                None => Some(ListRow::File(FileName::from_bytes(name).ok()?, content)),
             }
         })
     }
 }
 
-/// Returns the start of `name` up to the end of the first delimiter behind the prefix.
+/// Returns the start of `name` up to the end of the first delimiter after the prefix.
 fn folder_of<'n>(name: &'n [u8], query: &ListQuery) -> Option<&'n [u8]> {
     let (rest, delimiter) = (name.strip_prefix(&*query.prefix)?, query.delimiter.as_bytes());
     let at = rest.windows(delimiter.len().max(1)).position(|window| window == delimiter)?;

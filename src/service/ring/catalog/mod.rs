@@ -1,12 +1,15 @@
-//! The catalog: a state machine of the log that decides which files exist, and which nodes hold their chunks.
+//! The catalog: a state machine on the replicated log that decides which files exist, and which nodes hold their
+//! chunks. It has all metadata of the ring, and none of the files' bytes.
 //!
 //! | term | meaning |
 //! |---|---|
+//! | push | one transfer of bytes into the ring, identified by a [`PushId`](super::ids::PushId) |
+//! | entry node | the node that receives a push from the client |
+//! | open push | a push that may still be stored. To *settle* a push is to end it, whether it was stored or not |
 //! | chunk | the bytes of one part of one push. A chunk never changes |
 //! | holder | a node that must keep a chunk |
-//! | extent | the chunks of one push, with their digests and holders |
-//! | content | one version of a file: one extent, or the extents of an upload |
-//! | open push | a push whose content may still be stored |
+//! | [extent](Extent) | the chunks of one push, with their digests and holders |
+//! | [content](Content) | one version of a file: its metadata, and one extent or the extents of an upload |
 //!
 //! ```text
 //!   entry node                   catalog                       holders
@@ -21,62 +24,70 @@
 //!
 //! # When a node deletes a chunk
 //!
-//! Each put names the log, and the index that justifies the copy. The node keeps both durably; a later put raises the
-//! index. Then any replica, however far behind, can [judge](Query::Inspect) the chunk:
+//! Each put names the log, and the index of the entry that justifies the copy. The node stores both durably, and a
+//! later put raises the index. So any replica, however far it lags, can [judge](Query::Inspect) the chunk: one that has
+//! not applied that index yet says so.
 //!
-//! 1. The node marks the chunk in memory, and only then reads its record and asks for the [`Verdict`].
+//! 1. The node takes the chunk's [mark](super::chunk_store::Mark), and only then reads its record and asks for the
+//!    [`Verdict`].
 //! 2. For a surplus copy, each holder confirms that it has an intact, synced copy.
-//! 3. The node deletes the chunk if it is still marked. Each put removes the mark, and so does each confirmation.
+//! 3. The node deletes the chunk if its mark is unchanged. Each put changes the mark, and so does each confirmation.
 //!
-//! The index alone cannot protect a copy, because a node can lose a chunk with its record, and get it back with an older
-//! index. Two nodes then judge by different replicas, and each takes the other for the holder. With the marks, the one that
-//! confirms later keeps its copy. Garbage needs no confirmation, because an extent that is gone never returns.
+//! The index alone cannot protect a copy, because a node can lose a chunk with its record, and get it back with an
+//! older index. Two nodes whose replicas differ could then each take the other for the holder, and both delete. With
+//! the marks, the one that confirms later keeps its copy. Garbage needs no confirmation, because an extent that is gone
+//! never returns.
 //!
-//! `tests/lab/tests/models/ring` checks these rules, and finds a fault without any one of them.
+//! `tests/lab/tests/models/ring` checks these rules, and finds a fault if any one of them is left out.
 //!
 //! # Decisions
 //!
-//! - `apply` compares and decides, so no member reads and retries. It uses no local setting: the time for undo is part of
-//!   each command, and the budget is a limit of the log.
-//! - A push is stored at most once, because its `Store` ends it. Idempotency keys only order the writes of a client's session.
-//! - A client's command is [guarded](Command::Guarded), so that a node can stop repeating it when the client has gone.
-//! - Extents are apart from contents. A move or a verdict then costs the same in a file of 10,000 extents.
-//! - A backup [holds](Command::Hold) the contents of its moment. Their extents stay, so repairs and drains cover them.
-//! - Clocks end only the time for undo, holds, and idle uploads. No clock costs the current content of a file.
+//! - `apply` checks the conditions of a write, so no member has to read, compare and retry. It uses no local setting:
+//!   the undo period is part of each command, and the memory limit is a replicated limit of the log.
+//! - A push is stored at most once, because its `Store` ends it. Idempotency keys only order the writes of a client's
+//!   session.
+//! - A client's command is [guarded](Command::Guarded), so that a resent proposal cannot overwrite what the client has
+//!   written since.
+//! - Extents are stored apart from contents, so a move or a verdict costs no more in a file of 10,000 extents.
+//! - A backup [holds](Command::Hold) the contents that were current when it began. Their extents stay, so repairs and
+//!   drains cover them.
+//! - Clocks end only undo periods, holds and idle uploads. A wrong clock cannot lose the current content of a file.
+//!
+//! | file | content |
+//! |---|---|
+//! | `content` | the metadata of a file |
+//! | `command` `query` `calls` | the log entries and their outcomes; queries and their answers; both as calls of the log |
+//! | `state` | the state machine: applies commands, answers queries |
+//! | `files` `extents` `uploads` `nodes` `open_pushes` | the five parts of the state |
+//! | `table` | the encoded rows in which the large parts are kept, and their snapshot |
 
 mod state;
 
 mod command;
 mod content;
-mod multipart;
 mod query;
 
-mod changes;
 mod extents;
 mod files;
 mod nodes;
 mod open_pushes;
 mod uploads;
 
-mod barrier;
 mod calls;
-mod snapshot;
 mod table;
 
-pub use barrier::Barrier;
 pub use calls::{CHANNEL, answer, encoded, outcome, proposal, question};
 pub use command::{
-    Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
+    Barrier, Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
 };
 pub use content::{Chunk, Content, Description, Extent, File, FilePart, Labels};
-pub use multipart::{PartChoice, UploadPart, UploadRow};
 pub use query::{
-    Answer, Change, ChunkRecord, ListEntry, ListQuery, Listed, NodeState, OtherBytes, Overview, Page, PendingMove,
-    Query, RingNode, Standing, Totals, Verdict,
+    Answer, Change, ChunkRecord, ListEntry, ListQuery, Listed, NodeState, OtherBytes, Overview, Page, PartChoice,
+    PendingMove, Query, RingNode, StoredPush, Totals, UploadPart, UploadRow, Verdict,
 };
 #[cfg(feature = "lab")]
 pub use state::Mutant;
-pub use state::{BYTES_MAX, Catalog, LEVEL, USUAL_BUDGET};
+pub use state::{BYTES_MAX, Catalog, DEFAULT_BYTES_MAX, LEVEL};
 
 #[cfg(test)]
 mod tests;

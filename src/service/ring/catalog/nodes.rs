@@ -35,12 +35,13 @@ impl Nodes {
         self.0.iter().position(|it| it.node == node && it.state != NodeState::Left).ok_or(Refusal::NoMember(node))
     }
 
-    /// Checks that none of these nodes has left. Its operator may have switched it off.
+    /// Checks that none of these nodes has left. Such a node must get no chunks, because its operator may switch it off
+    /// at any time.
     pub(super) fn check_present(&self, mut nodes: impl Iterator<Item = NodeId>) -> Result<(), Refusal> {
         nodes.try_for_each(|node| self.position(node).map(drop))
     }
 
-    /// Changes a node that holds or receives so many `parts`.
+    /// Applies `change` to a node. `parts` is the number of parts that the node holds or receives.
     pub(super) fn change(&mut self, node: NodeId, change: NodeChange, parts: u64) -> Result<(), Refusal> {
         let has_left = self.has_left(node);
         let at = match (self.position(node), &change) {

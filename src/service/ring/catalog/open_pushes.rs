@@ -1,5 +1,6 @@
-//! The pushes whose content may still be stored. One entry opens all future pushes of a node, so a push needs only the
-//! entry that stores it. A push that has ended never opens again, because each `Register` begins at an unused number.
+//! The pushes that may still be stored. One `Register` entry opens all future pushes of a node, so each push costs only
+//! the one log entry that stores it. A push that has ended never opens again, because each `Register` begins at an
+//! unused number.
 
 use super::command::Settlement;
 use crate::base::id::Incarnation;

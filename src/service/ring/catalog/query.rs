@@ -1,7 +1,6 @@
-//! Questions to a replica of the catalog, and their answers.
+//! Queries to a replica of the catalog, and their answers.
 
 use super::content::{Description, Extent, File};
-use super::multipart::{PartChoice, UploadPart, UploadRow};
 use crate::base::id::{Incarnation, NodeId};
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::ids::{PartId, PushId};
@@ -13,7 +12,7 @@ use std::collections::BTreeMap;
 /// Maximum number of rows that one query reads or returns.
 pub(super) const PAGE_ROWS_MAX: usize = 1000;
 
-/// A question. Each has the [`Answer`] of the same name, and a cost that does not grow with the catalog.
+/// A query. Each has the [`Answer`] of the same name, and a cost that does not grow with the catalog.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Query {
     /// The current content of a file.
@@ -21,29 +20,29 @@ pub enum Query {
     List(ListQuery),
     /// The extent of a push. After an unknown outcome, it shows whether the push was stored.
     Extent(PushId),
-    /// All extents behind this push, also those of older contents and of uploads.
+    /// All extents after this push, also those of older contents and of uploads.
     Extents(Option<PushId>),
-    /// The extents of an upload behind this number.
+    /// The extents of an upload after this number.
     Upload(PushId, u16),
-    /// The moves that have begun, behind this part.
+    /// The moves that have begun, after this part.
     Moves(Option<PartId>),
-    /// How these pushes stand, and whether `node` needs these chunks. `log` is the id of the log that is asked.
+    /// The state of these pushes, and whether `node` needs these chunks. `log` is the id of the log that is asked.
     Inspect {
         node: NodeId,
         log: u64,
         pushes: Vec<PushId>,
         chunks: Vec<ChunkRecord>,
     },
-    /// The current files behind this name.
+    /// The current files after this name.
     Files(Vec<u8>),
-    /// What the entries behind this index have changed. The answer waits until there is a change.
+    /// What the entries after this index have changed. The answer waits until there is a change.
     Changes(u64),
     Overview,
     /// The deleted files that an undo can bring back, as [`Answer::List`] without folders.
     Deleted(ListQuery),
     /// As `List`, with the tag of each file.
     Described(ListQuery),
-    /// The parts of a client's upload for this name, behind the number `after`.
+    /// The parts of a client's upload for this name, after the number `after`.
     Parts {
         upload: PushId,
         name: FileName,
@@ -55,7 +54,8 @@ pub enum Query {
         prefix: String,
         after: Option<PushId>,
     },
-    /// The chosen parts of an upload, as [`Answer::File`] without a real root. No file if they have changed.
+    /// The chosen parts of an upload, as an [`Answer::File`] with a placeholder for the root. The answer has no file if
+    /// the parts have changed.
     Assembly {
         upload: PushId,
         name: FileName,
@@ -74,7 +74,7 @@ pub enum Answer {
     /// The number, the tag and the push of each extent; `None` if the upload has ended.
     Upload(Option<Page<(u16, Option<String>, PushId)>>),
     Moves(Page<PendingMove>),
-    Inspect(Vec<Option<Standing>>, Vec<Verdict>),
+    Inspect(Vec<Option<StoredPush>>, Vec<Verdict>),
     Files(Page<(FileName, File)>),
     /// The changes up to an index; `None` if some are forgotten, and the member must read everything again.
     Changes(Option<(Vec<Change>, u64)>),
@@ -84,7 +84,7 @@ pub enum Answer {
     Described(Page<ListEntry>),
     /// The upload's tag and its parts; `None` if the name has no such upload.
     Parts(Option<(Option<String>, Page<UploadPart>)>),
-    /// The rows, and the id behind which the list goes on. A page may be empty.
+    /// The rows, and the id after which the list goes on. A page may be empty.
     Uploads(Vec<UploadRow>, Option<PushId>),
 }
 
@@ -107,7 +107,7 @@ pub struct ListQuery {
     pub prefix: Vec<u8>,
     /// The last file or folder of the previous page.
     pub after: Vec<u8>,
-    /// Unless this is empty, all names that have it behind the prefix give one row for their common start.
+    /// If not empty, names that contain the delimiter after the prefix are grouped into one folder row, as in S3.
     pub delimiter: String,
     pub limit: u32,
 }
@@ -140,6 +140,57 @@ pub enum ListEntry {
     Folder(String),
 }
 
+/// A multipart upload in a listing.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct UploadRow {
+    pub id: PushId,
+    pub name: FileName,
+    /// The tag with which the upload has begun.
+    pub tag: Option<String>,
+    /// The length of all its parts. A node of version 0.3 reports neither this nor `idle_ms`.
+    pub bytes: Option<u64>,
+    /// The time since its last part, or since its start.
+    pub idle_ms: Option<u64>,
+}
+
+/// A stored part of a multipart upload. Each part is one extent.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct UploadPart {
+    /// From 1 to 10,000.
+    pub number: u16,
+    pub tag: Option<String>,
+    /// The length in bytes.
+    pub size: u64,
+}
+
+/// The parts with which a client completes an upload. The form is compact, so that 10,000 parts fit into one request
+/// line.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PartChoice {
+    /// One bit for each number.
+    numbers: Vec<u64>,
+    /// The hash of the parts' tags, which shows whether a part was replaced.
+    tags: Hash,
+}
+
+impl PartChoice {
+    /// Chooses the parts with these numbers and tags. The numbers must rise.
+    pub fn of<'t>(parts: impl IntoIterator<Item = (u16, Option<&'t str>)>) -> Self {
+        let (mut numbers, mut tags) = (Vec::new(), blake3::Hasher::new());
+        for (number, tag) in parts {
+            let word = usize::from(number / 64);
+            numbers.resize(numbers.len().max(word + 1), 0);
+            numbers[word] |= 1 << (number % 64);
+            tags.update(blake3::hash(tag.unwrap_or_default().as_bytes()).as_bytes());
+        }
+        PartChoice { numbers, tags: tags.finalize().into() }
+    }
+
+    pub(super) fn contains(&self, number: u16) -> bool {
+        self.numbers.get(usize::from(number / 64)).is_some_and(|word| word >> (number % 64) & 1 == 1)
+    }
+}
+
 /// A move that has begun.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PendingMove {
@@ -150,16 +201,16 @@ pub struct PendingMove {
     pub to: Vec<NodeId>,
 }
 
-/// A push that has an extent.
+/// What the catalog knows about a stored push.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Standing {
+pub struct StoredPush {
     pub name: FileName,
     pub extent: Extent,
     /// The current file, if it begins with this extent.
     pub file: Option<File>,
 }
 
-/// Why a chunk is on a node.
+/// The log entry that justifies a chunk on a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChunkRecord {
     pub part: PartId,
@@ -244,7 +295,7 @@ pub struct Overview {
     /// In the order of the ring.
     pub nodes: Vec<RingNode>,
     pub rebalance: RebalanceStatus,
-    /// Whether the files of the first ring, if there were any, are all here.
+    /// Whether the catalog serves files: the import from the old format has ended, or was not needed.
     pub is_open: bool,
     /// The entry nodes with open pushes.
     pub entries: Vec<Incarnation>,
@@ -257,7 +308,7 @@ pub struct Overview {
     pub chunks: BTreeMap<NodeId, Totals>,
     /// The number of parts that are being moved.
     pub moves: u64,
-    /// The memory of the catalog and its budget, in bytes.
+    /// The memory of the catalog and its limit, in bytes.
     pub bytes: u64,
     pub bytes_max: u64,
     /// The catalog's clock in milliseconds, if something waits for it.

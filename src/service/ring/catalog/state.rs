@@ -1,22 +1,19 @@
 //! The state machine: it checks each command against all parts of the catalog, and only then changes them.
 
-use super::barrier::Barrier;
 use super::calls::encoded;
-use super::changes::Changes;
 use super::command::{
-    Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
+    Barrier, Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement, Target,
 };
 use super::content::{Content, EXTENTS_MAX, Extent, File, Labels, are_valid_holders, size_of};
 use super::extents::Extents;
-use super::files::{Displaced, Files, Found, barrier_key, trace_key};
-use super::multipart::{PartChoice, UploadPart};
+use super::files::{Displaced, Files, ListRow, barrier_key, trace_key};
 use super::nodes::Nodes;
 use super::open_pushes::{self, OpenPushes};
 use super::query::{
-    Answer, Change, ChunkRecord, ListQuery, Listed, OtherBytes, Overview, PAGE_ROWS_MAX, Page, Query, Standing, Verdict,
+    Answer, Change, ChunkRecord, ListQuery, Listed, OtherBytes, Overview, PAGE_ROWS_MAX, Page, PartChoice, Query,
+    StoredPush, UploadPart, Verdict,
 };
-use super::snapshot::{self, SnapshotReader, TABLES};
-use super::table::Rows;
+use super::table::{self, Rows, SnapshotReader, TABLES};
 use super::uploads::{NumberedExtent, Uploads};
 use crate::base::id::{Incarnation, NodeId};
 use crate::base::lifetime;
@@ -30,30 +27,31 @@ use crate::service::ring::rebalance::RebalanceStatus;
 use crate::service::ring::text::ExpectedVersion;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
-/// The name of the catalog's budget among the limits of the log.
+/// The name of the catalog's memory limit among the limits of the log.
 pub const BYTES_MAX: &str = "ring.catalog_bytes_max";
-/// The default of that budget, in bytes.
-pub const USUAL_BUDGET: u64 = 1 << 30;
+/// The default of that limit, in bytes.
+pub const DEFAULT_BYTES_MAX: u64 = 1 << 30;
 /// The cluster level that all commands need.
 pub const LEVEL: u8 = 2;
 /// From this level on, an undo gives the last different content, and the commands from [`Command::Undelete`] on exist.
 const UNDO_LEVEL: u8 = 3;
 
-/// For so many milliseconds, a guard also sees a change that leaves no version.
+/// The lifetime of a marker, by which a guard sees a change that left no version. In milliseconds.
 const TRACE_MS: u64 = 600_000;
 
-/// A [`Command::Hold`] lasts so many milliseconds.
+/// A [`Command::Hold`] lasts this many milliseconds.
 const HOLD_MS: u64 = 300_000;
 
-/// For so many milliseconds, an undo gives the content that a rebuild has replaced.
+/// The undo period of a content that a rebuild has replaced, in milliseconds.
 const REBUILD_UNDO_MS: u64 = 86_400_000;
 
-/// A node repeats a refused write within so many milliseconds. A file whose time is further ahead had a wrong clock.
+/// A node proposes a refused write again within this many milliseconds. If the replaced file's time is further ahead
+/// than that, it came from a wrong clock.
 const REPETITION_MS: u64 = 5000;
 
-/// Maximum number of parts in one command, and about so many extents expire with one entry.
+/// Maximum number of parts in one command. One entry also expires about this many extents at most.
 const STEP_MAX: usize = 1000;
 
 /// A planted bug, that tests must catch.
@@ -95,7 +93,7 @@ struct Head {
     is_used: bool,
 }
 
-/// See [the module](super). A clone shares the rows.
+/// The state machine: see [the module](super). Cloning is cheap, because a clone shares the rows.
 #[derive(Clone)]
 pub struct Catalog {
     head: Head,
@@ -134,7 +132,7 @@ impl Default for Catalog {
             files: Files::default(),
             extents: Extents::default(),
             uploads: Uploads::default(),
-            bytes_max: USUAL_BUDGET,
+            bytes_max: DEFAULT_BYTES_MAX,
             level: LEVEL,
             changes: Changes::default(),
             undecodable: 0,
@@ -147,12 +145,13 @@ impl Default for Catalog {
 }
 
 impl Catalog {
-    /// Creates the catalog of a node without a ring, whose group may have one. Operators see no limit of it there.
+    /// Creates the catalog for a node that runs no ring, but must replicate it because other members of its log may. It
+    /// shows operators no memory limit.
     pub fn without_ring() -> Self {
         Catalog { has_budget: false, ..Catalog::default() }
     }
 
-    /// With a bug, for the tests to catch.
+    /// Plants a bug that the tests must catch.
     #[cfg(feature = "lab")]
     #[must_use]
     pub fn planted(self, mutant: Option<Mutant>) -> Self {
@@ -199,7 +198,8 @@ impl Catalog {
             }
             Command::CompleteIn { folder, completion } => {
                 self.check_folder(&folder)?;
-                // Another client may have completed the upload with other parts, so this is no repetition.
+                // Unlike `CompleteUpload`, a second completion fails: it may come from another client that has chosen
+                // other parts.
                 check(self.uploads.get(completion.upload).is_some(), Refusal::NoUpload)?;
                 return self.complete(at, completion);
             }
@@ -283,7 +283,8 @@ impl Catalog {
         let (changed_at, traced) = (self.files.changed_at(&target, at), trace_key(&target));
         let is_late = changed_at > seen
             && match target {
-                // A client that knows the last change has come after it. One whose condition fails learns more from that.
+                // Two cases pass the guard. A client that expects the version of the last change has seen that change.
+                // And a client whose own condition fails should get that refusal, which tells it more.
                 Target::File(name, expected) => {
                     expected != Some(ExpectedVersion::Version(changed_at))
                         && self.files.next_version(name, expected, at).is_ok()
@@ -298,7 +299,8 @@ impl Catalog {
             _ => (false, false),
         };
         let outcome = self.perform(at, command);
-        // A client that deletes a missing file may be cleaning up after its failed push.
+        // Deleting a missing file leaves a marker too: the client may be cleaning up after a push that is still in
+        // flight.
         let needs_trace = outcome.as_ref().map_or_else(
             |why| deletes_any && *why == Refusal::NotFound,
             |done| needs_trace || matches!(done, Outcome::Version(version) if *version > at),
@@ -310,7 +312,7 @@ impl Catalog {
     }
 
     fn trace(&mut self, key: &[u8], at: u64) {
-        // Traces must not fill the catalog: deleting is the way to make room.
+        // Markers must not fill the catalog, because they are also left by the deletions that make space.
         if self.bytes() < self.bytes_max / 4 * 3 {
             self.files.trace(key, at, self.until(TRACE_MS));
         }
@@ -348,12 +350,14 @@ impl Catalog {
         check(self.files.names_below(folder).next().is_some(), Refusal::NoFolder)
     }
 
-    /// One command may exceed the budget. So a full catalog is simple to recognise: it refuses all new contents.
+    /// Refuses new contents once the memory limit is reached. The last accepted command may exceed the limit, so that a
+    /// full catalog refuses small and large contents alike.
     fn check_room(&self) -> Decided<()> {
         let (held, budget) = (self.bytes(), self.bytes_max);
         check(held < budget, Refusal::Full { held, budget })
     }
 
+    /// Aborts the uploads that followed a push of `entry` which has now ended.
     fn pushes_ended(&mut self, at: u64, entry: Incarnation) {
         for id in self.uploads.following(entry) {
             if !self.head.open.contains(id) {
@@ -380,7 +384,8 @@ impl Catalog {
         let NewFile { name, root, mtime_ms, labels, expected, undo_ms } = file;
         check(labels.is_valid(), Refusal::Invalid)?;
         let version = self.files.next_version(&name, expected, at)?;
-        // A write that was repeated has its first time, and clients would take an earlier time for no change.
+        // A write that was proposed again keeps its first time, which can precede that of the content it replaces.
+        // Never go back: clients that compare times would see no change.
         let replaced = self.files.get(&name).filter(|_| self.level >= UNDO_LEVEL);
         let is_near = |time: &u64| time.abs_diff(mtime_ms) <= REPETITION_MS;
         let mtime_ms = replaced.map(|it| it.mtime_ms).filter(is_near).map_or(mtime_ms, |time| time.max(mtime_ms));
@@ -400,7 +405,8 @@ impl Catalog {
         self.touch(at, &name);
         let undone = self.files.get(&name).filter(|_| self.level >= UNDO_LEVEL);
         let gone = self.files.undo(&name, version, self.until(undo_ms))?;
-        // S3 clients ask whether an object has changed since its last time, which they know to the second.
+        // S3 clients send `If-Modified-Since` with a resolution of one second, so the restored content must look at
+        // least a second newer.
         if let Some((undone, back)) = undone.zip(self.files.get(&name))
             && (undone.labels.tag.is_some() || back.labels.tag.is_some())
         {
@@ -419,12 +425,14 @@ impl Catalog {
         let is_doubtful: bool = self.level >= UNDO_LEVEL && self.files.is_order_unknown(&name, &content);
         check(is_newer || is_doubtful, Refusal::Known)?;
         if !content.pushes.iter().all(is_new) {
-            // An open upload or a deleted content has these bytes, and the entry that made them the file is lost.
+            // If an open upload or a deleted content still has these bytes, then the log has lost the entry that made
+            // them the file. Report that as a doubt.
             let is_in_use: bool = content.pushes.iter().any(|push| self.extents.contains(*push));
             let is_lost: bool = self.level >= UNDO_LEVEL && self.files.was_lost(&name, &content, at);
             return check(is_in_use && is_lost, Refusal::Known).map(|()| Outcome::Done);
         }
-        // Unlisted parts stay on the disks, but those of a dropped content do not.
+        // Skip this content rather than drop the other candidate. The chunks of a lost log stay on the disks while the
+        // catalog does not know them, but those of a dropped content are deleted.
         if self.level >= UNDO_LEVEL && self.files.would_drop_a_candidate(&name, &content) {
             return Ok(Outcome::Done);
         }
@@ -460,7 +468,7 @@ impl Catalog {
         Outcome::Version(version)
     }
 
-    /// Reports the first extent of a file, whose holders label their disks.
+    /// Reports the first extent of a file as changed, so that its holders update the file's label on their disks.
     fn touch(&mut self, at: u64, name: &FileName) {
         if let Some(&push) = self.files.get(name).as_ref().and_then(|content| content.pushes.first()) {
             self.changes.push(at, Change::Extent(push));
@@ -468,7 +476,7 @@ impl Catalog {
     }
 
     fn import(&mut self, FirstFile { name, file: File { content, extents }, place }: FirstFile) {
-        // An undo of the first ring can leave one push under two keys, of which the current one comes first.
+        // In the old format, an undo can leave one push under two keys. The current one is imported first, and wins.
         if content.pushes.iter().any(|push| self.extents.contains(*push)) {
             return;
         }
@@ -513,7 +521,8 @@ impl Catalog {
 
     // --- uploads ---
 
-    /// Returns the S3 bucket of `name`, if that has no file. Without uploads, nobody needs to know.
+    /// Returns the S3 bucket of `name` if it has no file left. That matters only to uploads, so without any the lookup
+    /// is skipped.
     fn missing_bucket(&self, name: &FileName) -> Option<FileName> {
         (!self.uploads.is_empty()).then(|| name.bucket())?.filter(|bucket| self.check_folder(bucket).is_err())
     }
@@ -591,7 +600,8 @@ impl Catalog {
             };
             self.extents.finish_move(pending);
             self.changes.push(at, Change::Extent(part.push));
-            // The label on the disks names the holders of all extents.
+            // The file's label on the disks names the holders of all extents, so the holders of the first extent must
+            // update it.
             let content = self.extents.get(part.push).and_then(|(name, _)| self.files.get(&name));
             if let Some(first) = content.and_then(|it| it.pushes.first().copied()).filter(|it| *it != part.push) {
                 self.changes.push(at, Change::Extent(first));
@@ -610,7 +620,7 @@ impl Catalog {
             Query::Files(after) => {
                 let query = ListQuery { after: after.clone(), ..ListQuery::default() };
                 let file = |found| {
-                    if let Found::File(name, content) = found { Some((name, self.file(content))) } else { None }
+                    if let ListRow::File(name, content) = found { Some((name, self.file(content))) } else { None }
                 };
                 Answer::Files(Page::of(self.files.list(&query).filter_map(file), PAGE_ROWS_MAX))
             }
@@ -627,7 +637,7 @@ impl Catalog {
             ),
             Query::Moves(after) => Answer::Moves(Page::of(self.extents.moves(*after), PAGE_ROWS_MAX)),
             Query::Inspect { node, log, pushes, chunks } => Answer::Inspect(
-                pushes.iter().map(|push| self.standing(*push)).collect(),
+                pushes.iter().map(|push| self.stored_push(*push)).collect(),
                 chunks.iter().map(|it| self.judge(applied, *log, *node, it)).collect(),
             ),
             Query::Changes(after) => match self.changes.since(*after) {
@@ -636,7 +646,7 @@ impl Catalog {
             },
             Query::Overview => Answer::Overview(self.overview()),
             Query::Described(list) => {
-                Answer::Described(Page::of(self.files.list(list).map(Found::described), list.limit as usize))
+                Answer::Described(Page::of(self.files.list(list).map(ListRow::described), list.limit as usize))
             }
             Query::Parts { upload, name, after, limit } => {
                 Answer::Parts(self.uploads.of_client(*upload, name).map(|found| {
@@ -669,7 +679,8 @@ impl Catalog {
             return None;
         }
         let pushes = Vec::from_iter(chosen.into_iter().map(|(.., push)| push));
-        // A read that looks the file up again compares the roots. Equal extents have equal bytes.
+        // The real root is not known yet. But a read that looks the file up again compares roots, so derive one from
+        // the extents: equal extents have equal bytes.
         let (root, labels) = (blake3::hash(&encoded(&pushes)).into(), Labels::default());
         let content =
             Content { version: 0, size: 0, root, mtime_ms: 0, pushes, upload: None, labels, is_restored: false };
@@ -678,13 +689,14 @@ impl Catalog {
         Some(file)
     }
 
-    fn standing(&self, push: PushId) -> Option<Standing> {
+    fn stored_push(&self, push: PushId) -> Option<StoredPush> {
         let (name, extent) = self.extents.get(push)?;
         let file =
             self.files.get(&name).filter(|it| it.pushes.first() == Some(&push)).map(|content| self.file(content));
-        Some(Standing { name, extent, file })
+        Some(StoredPush { name, extent, file })
     }
 
+    /// Decides whether `node` may delete a chunk, by [the rules of the module](super#when-a-node-deletes-a-chunk).
     fn judge(&self, applied: u64, log: u64, node: NodeId, chunk: &ChunkRecord) -> Verdict {
         let is_target = || self.extents.pending(chunk.part).is_some_and(|pending| pending.to.contains(&node));
         match self.extents.holders(chunk.part) {
@@ -702,10 +714,10 @@ impl Catalog {
         }
     }
 
-    fn listed(&self, found: Found) -> Listed {
+    fn listed(&self, found: ListRow) -> Listed {
         match found {
-            Found::Folder(name) => Listed::Folder(name),
-            Found::File(name, content) => {
+            ListRow::Folder(name) => Listed::Folder(name),
+            ListRow::File(name, content) => {
                 let file = self.file(content);
                 let start = file.parts().next().and_then(|part| part.chunk.holders.first().copied());
                 let Content { version, size, root, mtime_ms, .. } = file.content;
@@ -737,7 +749,7 @@ impl Catalog {
 
     // --- the state as a whole ---
 
-    /// In the order of their numbers in a snapshot.
+    /// Iterates over all tables, in the order of their numbers in a snapshot.
     fn tables(&self) -> impl Iterator<Item = &Rows> {
         self.files.tables().into_iter().chain(self.extents.tables()).chain(self.uploads.tables())
     }
@@ -749,7 +761,7 @@ impl Catalog {
     /// Continues from a snapshot at `index`.
     fn replace(&mut self, (head, tables): (Head, [Rows; TABLES]), index: u64) {
         let [current, older, ends, extents, moves, restored, uploads @ ..] = tables;
-        (self.head, self.changes) = (head, Changes::behind(index));
+        (self.head, self.changes) = (head, Changes::starting_after(index));
         self.files = Files::from_tables([current, older, ends]);
         self.extents = Extents::from_tables([extents, moves, restored]);
         self.uploads = Uploads::from_tables(uploads);
@@ -757,6 +769,48 @@ impl Catalog {
             self.uploads.resize(id, self.upload_bytes(id), 0);
             self.note_if_orphan(id);
         }
+    }
+}
+
+/// Maximum number of changes that are kept.
+const CHANGES_MAX: usize = 1 << 15;
+
+/// The newest changes with their log indexes, so that members can follow the catalog without reading all of it. They
+/// are not part of the replicated state.
+#[derive(Clone, Default)]
+struct Changes {
+    queue: VecDeque<(u64, Change)>,
+    /// All changes after this index are kept.
+    from: u64,
+}
+
+impl Changes {
+    /// Returns an empty queue that is complete after the index `from`.
+    fn starting_after(from: u64) -> Self {
+        Changes { queue: VecDeque::new(), from }
+    }
+
+    fn push(&mut self, at: u64, change: Change) {
+        self.queue.push_back((at, change));
+        if self.queue.len() > CHANGES_MAX
+            && let Some((forgotten, _)) = self.queue.pop_front()
+        {
+            self.from = forgotten;
+        }
+    }
+
+    /// Returns a page of the changes after the index `after`, and the last index that it covers. A page never splits
+    /// the changes of one entry. Returns `None` if some changes were already dropped.
+    fn since(&self, after: u64) -> Option<(Vec<Change>, u64)> {
+        let (first, mut changes, mut last) = (self.queue.partition_point(|(at, _)| *at <= after), Vec::new(), after);
+        for (at, change) in self.queue.range(first..) {
+            if changes.len() >= PAGE_ROWS_MAX && *at != last {
+                break;
+            }
+            changes.push(change.clone());
+            last = *at;
+        }
+        (after >= self.from).then_some((changes, last))
     }
 }
 
@@ -800,7 +854,7 @@ impl StateMachine for Catalog {
 
     fn background_snapshot(&self) -> Option<SnapshotWork> {
         let (head, tables) = (encoded(&self.head), Vec::from_iter(self.tables().cloned()));
-        Some(Box::new(move |out| snapshot::write(&head, &tables, out)))
+        Some(Box::new(move |out| table::write_snapshot(&head, &tables, out)))
     }
 
     fn restore(&mut self, index: u64, snapshot: &[u8]) -> Result<(), String> {

@@ -1,9 +1,10 @@
-//! An ordered table of encoded rows. One allocation for each row keeps a million files small, and a snapshot, a hash and
-//! the budget need only the bytes.
+//! Ordered tables of encoded rows, and their snapshot. One allocation for each row keeps a million files small. A
+//! snapshot, the state's hash and the memory limit need only the bytes, and decode nothing.
 
-use crate::base::codec::put_head;
+use crate::base::codec::{put_head, put_item, put_varint};
 use crate::base::id::{Incarnation, NodeId};
 use crate::base::shared_tree::{Leaf, SharedTree};
+use crate::protocol::replicated_log::Pieces;
 use crate::service::ring::ids::PushId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -78,7 +79,7 @@ pub(super) struct Rows {
 
 impl Rows {
     pub(super) fn insert(&mut self, row: Row) {
-        // The tree would keep the older row, which it takes for an equal key.
+        // Remove first: the row is the tree's key, and the tree would keep the old one of two equal keys.
         self.remove(row.key());
         self.bytes += row.0.len() as u64 + ROW_BYTES;
         self.hash = self.hash.wrapping_add(row.hash());
@@ -155,7 +156,8 @@ impl<V: Serialize + DeserializeOwned> Table<V> {
         self.rows.get(key)?.value()
     }
 
-    /// Adds or replaces a row. The longest key is a name behind a few numbers.
+    /// Adds or replaces a row. The length of the key fits in two bytes, because the longest is a file name and a few
+    /// numbers.
     pub(super) fn insert(&mut self, key: &[u8], value: &V) {
         let mut bytes = [&(key.len() as u16).to_be_bytes(), key].concat();
         put_head(&mut bytes, value);
@@ -171,7 +173,7 @@ impl<V: Serialize + DeserializeOwned> Table<V> {
         self.rows.tree.from(move |row| before(row.key())).filter_map(|(row, ())| Some((row.key(), row.value()?)))
     }
 
-    /// Iterates over the keys behind `key`. All keys are behind the empty one.
+    /// Iterates over the keys after `key`; with an empty `key`, over all.
     pub(super) fn after(&self, key: &[u8]) -> impl Iterator<Item = (&[u8], V)> {
         self.seek(move |it| it <= key)
     }
@@ -182,7 +184,7 @@ impl<V: Serialize + DeserializeOwned> Table<V> {
     }
 }
 
-/// Returns the start that the keys of all pushes of an entry node have.
+/// Returns the common prefix of the keys of an entry node's pushes.
 pub(super) fn entry_key(entry: Incarnation) -> Vec<u8> {
     [entry.node.0, entry.number.0].map(u64::to_be_bytes).concat()
 }
@@ -201,4 +203,67 @@ pub(super) fn push_in(key: &[u8]) -> Option<PushId> {
 /// Returns the key of a numbered row that belongs to a push.
 pub(super) fn numbered_key(push: PushId, number: u16) -> Vec<u8> {
     [&push_key(push), &number.to_be_bytes()[..]].concat()
+}
+
+/// The version of the snapshot's format. A snapshot is a series of items, each preceded by its length. The first item
+/// has this byte and the head. Each other item has the number of a table and one of its rows.
+const SNAPSHOT_FORMAT: u8 = 1;
+/// The number of tables.
+pub(super) const TABLES: usize = 10;
+/// This many leaves of a table are encoded at once.
+const RUN_LEAVES: usize = 16;
+
+/// Appends a snapshot without copying the rows: they are encoded when the snapshot is written.
+pub(super) fn write_snapshot(head: &[u8], tables: &[Rows], out: &mut Pieces) {
+    out.put(|out| put_item(out, |out| out.extend([&[SNAPSHOT_FORMAT], head].concat())));
+    for (number, table) in (0..).zip(tables) {
+        for run in table.leaves().chunks(RUN_LEAVES).map(<[_]>::to_vec) {
+            let with_length = |length: usize| length + 1 + length.ilog2() as usize / 7;
+            let length = rows(&run).map(|row| with_length(1 + row.len())).sum();
+            out.put_later(length, move |out| {
+                for row in rows(&run) {
+                    put_varint(out, 1 + row.len() as u64);
+                    out.push(number);
+                    out.extend_from_slice(row);
+                }
+            });
+        }
+    }
+}
+
+fn rows(run: &[Leaf<Row, ()>]) -> impl Iterator<Item = &[u8]> {
+    run.iter().flat_map(Leaf::entries).map(|(row, ())| row.as_bytes())
+}
+
+/// Reads a snapshot item by item.
+pub(super) struct SnapshotReader<H> {
+    head: Option<H>,
+    tables: [Rows; TABLES],
+}
+
+impl<H: serde::de::DeserializeOwned + Default> SnapshotReader<H> {
+    pub(super) fn new() -> Self {
+        SnapshotReader { head: None, tables: Default::default() }
+    }
+
+    pub(super) fn read(&mut self, item: &[u8]) -> Result<(), String> {
+        const CORRUPT: &str = "corrupt item in the snapshot of the ring's catalog";
+        let (first, rest) = item.split_first().ok_or(CORRUPT)?;
+        if self.head.is_some() {
+            let table = self.tables.get_mut(usize::from(*first)).ok_or(CORRUPT)?;
+            table.insert(Row::from_bytes(rest).ok_or(CORRUPT)?);
+        } else if *first > SNAPSHOT_FORMAT {
+            return Err(format!(
+                "the ring's catalog was written by a newer version (format {first}, this program reads up to {SNAPSHOT_FORMAT}): \
+                 start that version"
+            ));
+        } else {
+            self.head = Some(postcard::from_bytes(rest).map_err(|_| CORRUPT)?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(self) -> (H, [Rows; TABLES]) {
+        (self.head.unwrap_or_default(), self.tables)
+    }
 }

@@ -1,12 +1,11 @@
 //! Uploads: contents that are built from several pushes, because their length is unknown or their parts come in any order.
 //!
-//! An upload into an S3 bucket cannot be completed after the bucket's last file is gone. `apply` must keep the results of
-//! released versions, so it leaves such an *orphan* in the replicated state. Each replica notes it and hides it from
-//! clients, and the leader aborts it with the next command.
+//! An upload into an S3 bucket cannot be completed after the bucket's last file is gone. Released versions keep such an
+//! *orphan*, and `apply` must give the same results as they do. Each replica notes it and hides it from clients, and
+//! the leader aborts it with the next command.
 
 use super::content::Labels;
-use super::multipart::UploadRow;
-use super::query::{PAGE_ROWS_MAX, Page};
+use super::query::{PAGE_ROWS_MAX, Page, UploadRow};
 use super::table::{Rows, Table, entry_key, numbered_key, push_in, push_key};
 use crate::base::id::Incarnation;
 use crate::service::ring::ids::PushId;
@@ -14,7 +13,7 @@ use crate::service::ring::name::FileName;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An upload that follows no push ends after so many milliseconds without a new extent: seven days.
+/// An upload that follows no push ends after this many milliseconds without a new extent: seven days.
 const IDLE_MS: u64 = 7 * 24 * 3600 * 1000;
 
 /// An upload without its extents.
@@ -22,21 +21,21 @@ const IDLE_MS: u64 = 7 * 24 * 3600 * 1000;
 pub(super) struct Upload {
     pub(super) name: FileName,
     pub(super) labels: Labels,
-    /// Its end on the catalog's clock; `None` if it ends with its push.
+    /// When the upload expires, on the catalog's clock; `None` if it ends with its push.
     until: Option<u64>,
 }
 
 /// The number, the tag and the push of an extent.
 pub(super) type NumberedExtent = (u16, Option<String>, PushId);
 
-/// See the module.
+/// The unfinished uploads.
 #[derive(Clone, Default)]
 pub(super) struct Uploads {
     by_id: Table<Upload>,
     extents: Table<NumberedExtent>,
     /// The uploads that end with their push, by id.
     following: Table<PushId>,
-    /// The other uploads, in the order of their ends.
+    /// The other uploads, ordered by the time at which they expire.
     deadlines: Table<(u64, PushId)>,
     // The rest is not replicated, so `apply` must not decide by it.
     /// The length of the extents of each upload, and their sum.
@@ -112,7 +111,7 @@ impl Uploads {
     }
 
     /// Reads one page of all uploads, and returns those of clients whose names begin with `prefix`. Also returns the id
-    /// behind which the next page begins.
+    /// after which the next page begins.
     pub(super) fn list(&self, prefix: &str, after: Option<PushId>, clock: u64) -> (Vec<UploadRow>, Option<PushId>) {
         let after = after.map(push_key).unwrap_or_default();
         let rows = self.by_id.after(&after).filter_map(|(key, upload)| Some((push_in(key)?, upload)));
@@ -127,14 +126,14 @@ impl Uploads {
         (rows.into_iter().filter_map(row).filter(is_listed).collect(), next)
     }
 
-    /// Iterates over the extents behind the number `after`.
+    /// Iterates over the extents after the number `after`.
     pub(super) fn extents(&self, id: PushId, after: u16) -> impl Iterator<Item = NumberedExtent> {
         let (after, prefix) = (numbered_key(id, after), push_key(id));
         let rows = self.extents.seek(move |key| *key <= *after);
         rows.take_while(move |(key, _)| key.starts_with(&prefix)).map(|(_, extent)| extent)
     }
 
-    /// Begins an upload that ends with its push, or else when it has been idle since `clock`.
+    /// Begins an upload. With a `clock`, it expires [`IDLE_MS`] later. Without one, it ends with its push.
     pub(super) fn begin(&mut self, id: PushId, name: FileName, labels: Labels, clock: Option<u64>) {
         let until = clock.map(|clock| clock.saturating_add(IDLE_MS));
         match until {

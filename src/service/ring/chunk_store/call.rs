@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 /// Settings of a chunk store.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// Bytes that are reserved for deletions on a full disk. Default: none.
-    pub ballast_bytes: u64,
+    /// The size of the disk reserve, which allows deletions on a full disk. Default: none.
+    pub reserve_bytes: u64,
     /// A pack is closed at this length, in bytes. Default: 16 MiB.
     pub pack_bytes: u32,
     /// Whether small chunks get copies under the names of their files. Default: no.
@@ -27,7 +27,7 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Self {
         Config {
-            ballast_bytes: 0,
+            reserve_bytes: 0,
             pack_bytes: 16 << 20,
             visible_parts: false,
             #[cfg(feature = "lab")]
@@ -58,7 +58,7 @@ pub enum Mutant {
     IndexNotMoved,
 }
 
-/// Which chunk a put brings, and why.
+/// Identifies the chunk of a put, and the log entry that justifies storing it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Head {
     pub record: ChunkRecord,
@@ -76,7 +76,7 @@ impl Head {
     }
 }
 
-/// Ends a put.
+/// Sent with the last piece of a chunk: the digest that its bytes must have, and how durably to store them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Seal {
     pub digest: Hash,
@@ -86,11 +86,14 @@ pub struct Seal {
 /// A request of a ring member to a chunk store.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// Writes the next bytes of a chunk. Offset 0 begins anew, and reserves the space. A refusal discards all bytes.
-    /// The put with the seal may shorten a large chunk that is the only part, but not to a small one.
+    /// Writes the next bytes of a chunk. Offset 0 starts the chunk over, and reserves its space. A refusal discards all
+    /// bytes so far.
+    ///
+    /// A stream does not know its length in advance. So the put with the seal may name a shorter length than the first
+    /// one did, if the chunk is the only part of its extent and still needs a file of its own.
     Put { head: Head, offset: u64, seal: Option<Seal> },
-    /// Verifies a chunk that is here, and then acts as a strict put of it. If the chunk is unknown, the file with
-    /// this `name` in `unlisted/` may be it.
+    /// Confirms a copy: verifies the stored chunk, and then records it as a strict put would. If the store does not
+    /// know the chunk, it tries the file `name` in `unlisted/`.
     Keep { head: Head, digest: Hash, name: Option<String> },
     /// Returns the hashes of the chunk's blocks.
     Has(PartId),
@@ -161,7 +164,8 @@ pub enum StoreCallError {
     NoAnswer(#[from] CallError),
 }
 
-/// The catalog was open at this index, so the store may convert a folder of the first ring. The event is retained.
+/// Announces that the catalog was open at the log index `since`. From then on, the store may convert a directory of the
+/// [old format](crate::service::ring::old_data). The event is retained.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CatalogOpened {
     pub since: u64,
@@ -176,7 +180,7 @@ impl Event for CatalogOpened {
 #[derive(Clone, Debug)]
 pub struct Ask(pub Request, pub Bytes);
 
-/// The state of a chunk at one moment. See [`Delete`].
+/// A token that changes with each put or confirmation of a chunk. [`Delete`] compares it, like a compare-and-swap.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Mark(pub(super) Option<(u32, u32)>);
 
@@ -184,7 +188,7 @@ pub struct Mark(pub(super) Option<(u32, u32)>);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Held {
     pub id: PartId,
-    /// Why the chunk is here; `None` for a file whose record is lost.
+    /// The log entry that justifies the chunk; `None` for a file whose record is lost.
     pub record: Option<ChunkRecord>,
     /// Whether the chunk is complete and recorded, and has not failed its last read.
     pub is_whole: bool,
@@ -198,18 +202,19 @@ pub struct Held {
 #[derive(Clone, Debug)]
 pub struct Survey(pub Vec<PushId>);
 
-/// Returns the chunks of at most `limit` pushes behind `after`.
+/// Returns the chunks of at most `limit` pushes after `after`.
 #[derive(Clone, Copy, Debug)]
 pub struct Inventory {
     pub after: Option<PushId>,
     pub limit: usize,
 }
 
-/// Deletes chunks that were not put or confirmed since their marks. Returns the others.
+/// Deletes each chunk whose [`Mark`] is unchanged. Returns the chunks that were kept.
 #[derive(Clone, Debug)]
 pub struct Delete(pub Vec<(PartId, Mark)>);
 
-/// The name and the description of a current file, kept on disk for a rebuild.
+/// A copy of a file's catalog entry, stored beside its chunks so that `NODE REBUILD` can restore the entry after the
+/// log is lost. Not to be confused with a client's [`Labels`](crate::service::ring::catalog::Labels).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Label {
     /// The id of the log that has the file.
@@ -222,7 +227,7 @@ pub struct Label {
 #[derive(Clone, Debug)]
 pub struct Labelled {
     pub push: PushId,
-    /// Set if a current file begins with this push, and this node holds a part of it.
+    /// Set if this push is the first extent of a current file, and this node holds a part of it.
     pub label: Option<Label>,
     /// The parts that get visible names, each with whether this node owns it.
     pub shown: Vec<(u16, bool)>,
@@ -239,19 +244,20 @@ pub struct Relabel {
 #[derive(Clone, Copy, Debug)]
 pub struct ReadLabels(pub Option<PushId>);
 
-/// Brackets a [`Relabel`] of all pushes.
+/// Marks the beginning and the end of a scan in which the member sends a [`Relabel`] for every push.
 #[derive(Clone, Copy, Debug)]
 pub enum Tidy {
-    /// Each visible name is made again.
+    /// Makes each following [`Relabel`] create its visible names again.
     Begin,
-    /// Visible names that no push has claimed since the start are removed.
+    /// Removes the visible names that were found at startup, and that no [`Relabel`] has asked for since.
     End,
 }
 
 /// Returns the faults of the disk, and the pushes that have lost a chunk or a label since the last call.
 #[derive(Clone, Copy, Debug)]
 pub struct TakeDamage {
-    /// Whether the node has all copies that the catalog gives it. Then it needs nothing from an unreadable pack.
+    /// Whether the node has all copies that the catalog assigns to it. If so, an unreadable pack holds nothing that is
+    /// still needed.
     pub is_complete: bool,
     /// Begins a search for large chunks whose files are gone.
     pub checks_files: bool,
@@ -262,14 +268,14 @@ pub struct TakeDamage {
 pub struct Damage {
     /// The number of chunks whose last read has failed.
     pub unreadable: u64,
-    /// Both count from the start of the node.
+    /// This and the next count cover the time since the node started.
     pub read_errors: u64,
     pub lost_packs: u64,
-    /// Set until all copies are repaired.
+    /// Describes the newest fault for the operator, until all copies are repaired.
     pub warning: Option<String>,
-    /// A search for lost files has not ended.
+    /// Whether a search for lost files is still running.
     pub is_checking: bool,
-    /// While room is short: the bytes of deleted chunks that are not freed yet.
+    /// The bytes of deleted chunks that compaction has not freed yet. Reported only while space is low.
     pub deleted_bytes: u64,
     pub quarantine_bytes: u64,
 }

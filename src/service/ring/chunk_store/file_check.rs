@@ -1,16 +1,17 @@
-//! Looks whether the file of each large chunk still exists at its length. The record in a pack outlives the loss of that file.
+//! Checks periodically that the file of each large chunk still exists with the right length. The chunk's record lies in
+//! a pack, so the index alone would not notice that the file is lost.
 
-use super::disk::{Effects, FOLDERS, Waiter, chunk_id, folder};
-use super::shelf::Shelf;
+use super::effects::{Effects, FOLDERS, Waiter, chunk_id, folder};
+use super::record_store::RecordStore;
 use crate::component::{DiskDone, DiskOp};
 use crate::service::ring::ids::PartId;
 use std::collections::BTreeSet;
 use std::io;
 
-/// Rounds of chores between two checks. Each hundred files add a round, which bounds the share of the disk's time.
-const REST_ROUNDS: usize = 30;
+/// Maintenance rounds between two checks. Each 100 files add a round, which bounds the share of the disk's time.
+const INTERVAL_ROUNDS: usize = 30;
 
-/// See the module. Lists one folder at a time, because other operations of the disk wait for each list.
+/// The running check. It lists one directory at a time, because all other disk operations wait for each listing.
 #[derive(Default)]
 pub(super) struct FileCheck {
     /// The number of the folder that is being listed.
@@ -27,16 +28,16 @@ impl FileCheck {
         self.listing.is_some()
     }
 
-    pub(super) fn next_round(&mut self, shelf: &Shelf, effects: &mut Effects) {
+    pub(super) fn next_round(&mut self, records: &RecordStore, effects: &mut Effects) {
         self.rounds += 1;
-        if self.rounds >= REST_ROUNDS + self.files / 100 {
-            self.begin(shelf, effects);
+        if self.rounds >= INTERVAL_ROUNDS + self.files / 100 {
+            self.begin(records, effects);
         }
     }
 
-    pub(super) fn begin(&mut self, shelf: &Shelf, effects: &mut Effects) {
+    pub(super) fn begin(&mut self, records: &RecordStore, effects: &mut Effects) {
         if !self.is_running() {
-            self.unseen = shelf.index().with_files().collect();
+            self.unseen = records.index().with_files().collect();
             (self.rounds, self.files) = (0, self.unseen.len());
             self.list(0, effects);
         }
@@ -49,7 +50,7 @@ impl FileCheck {
         }
     }
 
-    pub(super) fn disk_done(&mut self, result: io::Result<DiskDone>, shelf: &mut Shelf, effects: &mut Effects) {
+    pub(super) fn disk_done(&mut self, result: io::Result<DiskDone>, records: &mut RecordStore, effects: &mut Effects) {
         let Some(number) = self.listing else { return };
         if let Ok(DiskDone::List(files)) = result {
             let found = files.iter().filter_map(|(name, bytes)| Some((chunk_id(name)?, *bytes)));
@@ -57,8 +58,9 @@ impl FileCheck {
         }
         self.list(number + 1, effects);
         if !self.is_running() {
-            // The repair reads such a chunk first, so a failed list costs no copy.
-            std::mem::take(&mut self.unseen).into_iter().for_each(|(id, _)| shelf.set_unreadable(id));
+            // A repair tries to read the chunk before it replaces it. So a failed listing, which also ends here, loses
+            // no copy.
+            std::mem::take(&mut self.unseen).into_iter().for_each(|(id, _)| records.set_unreadable(id));
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use super::call::{Ask, Head, Mark, Request, Response};
 use super::call::{PartInfo, ScrubResult, StoreError};
-use super::disk::{Effects, Waiter, chunk_path};
+use super::effects::{Effects, Waiter, chunk_path};
 use super::packs::pack_path;
 use super::record::{Chunk, Place, Record};
-use super::shelf::Shelf;
+use super::record_store::RecordStore;
 use crate::component::{DiskOp, Reply};
 use crate::service::ring::durability::Durability;
 use crate::service::ring::hashing::{Hash, PartHasher, part_digest};
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 
-/// Maximum number of long reads that the disk has at once. It works in order, so all other requests wait for these.
+/// Maximum number of long reads that are queued at the disk. It works in order, so all other requests wait for these.
 const LONG_READS_MAX: usize = 4;
 
 fn is_long_read(request: &Request) -> bool {
@@ -46,12 +46,13 @@ struct Reading {
     is_repeated: bool,
 }
 
-/// See the module. A chunk is pinned while it is verified.
+/// The requests that read. A chunk is pinned while it is verified, so that it cannot be deleted meanwhile.
 #[derive(Default)]
 pub(super) struct Reads {
     open: BTreeMap<u64, (Reading, Step)>,
     numbered: u64,
-    /// The number of long reads in `open`, and those that wait. The member limits its open requests.
+    /// The number of long reads in `open`. Further ones are in `waiting`, which is bounded by the member's limit of
+    /// open requests.
     long_reads: usize,
     waiting: VecDeque<(Request, Reply<Ask>)>,
 }
@@ -61,57 +62,59 @@ impl Reading {
         matches!(self.request, Request::Keep { .. } | Request::Scrub { .. })
     }
 
-    fn end(self, outcome: Result<(Response, Bytes), StoreError>, shelf: &mut Shelf, effects: &mut Effects) {
+    fn end(self, outcome: Result<(Response, Bytes), StoreError>, records: &mut RecordStore, effects: &mut Effects) {
         if self.verifies() {
-            shelf.unpin(self.id);
+            records.unpin(self.id);
         }
         effects.answers.push((self.reply, outcome));
     }
 
-    /// Removes the chunk, of which so many `bytes` were read.
-    fn end_damaged(self, bytes: u64, shelf: &mut Shelf, effects: &mut Effects) {
+    /// Quarantines a chunk that does not match its digest. `bytes` were read of it.
+    fn end_damaged(self, bytes: u64, records: &mut RecordStore, effects: &mut Effects) {
         log::warn!(target: "nodewright::ring_holder", "part {} of {} is damaged", self.id.part, self.id.push);
-        shelf.quarantine(self.id, self.mark, effects);
+        records.quarantine(self.id, self.mark, effects);
         let outcome = match self.request {
             Request::Scrub { .. } => Ok((Response::Scrubbed(ScrubResult { bytes, is_intact: false }), Bytes::new())),
             _ => Err(StoreError::Unknown),
         };
-        self.end(outcome, shelf, effects);
+        self.end(outcome, records, effects);
     }
 
-    /// Keeps the chunk, but lets it count as no copy: the read of this `step` has failed again.
-    fn end_unreadable(self, step: &Step, error: &io::Error, shelf: &mut Shelf, effects: &mut Effects) {
+    /// Handles the second failed read: the chunk stays on the disk, but no longer counts as a copy.
+    fn end_unreadable(self, step: &Step, error: &io::Error, records: &mut RecordStore, effects: &mut Effects) {
         let path = match step {
             Step::Record(place) => {
-                shelf.packs_mut().suspect(place.pack);
+                records.packs_mut().suspect(place.pack);
                 pack_path(place.pack)
             }
             _ => chunk_path(self.id),
         };
-        shelf.findings_mut().read_failed(&path, error);
-        shelf.set_unreadable(self.id);
+        records.faults_mut().read_failed(&path, error);
+        records.set_unreadable(self.id);
         let why = match self.request {
-            // The member then fetches a good copy, whose put replaces this one. That loses nothing, whatever the error was.
+            // `Unknown` makes the member fetch a good copy, whose put replaces this one. That loses nothing, even if
+            // the error was transient.
             Request::Keep { .. } => StoreError::Unknown,
             _ => StoreError::Disk(error.to_string()),
         };
-        self.end(Err(why), shelf, effects);
+        self.end(Err(why), records, effects);
     }
 
     /// Ends the verification of an intact chunk, whose file is synced.
-    fn end_intact(self, mut chunk: Chunk, shelf: &mut Shelf, effects: &mut Effects) {
+    fn end_intact(self, mut chunk: Chunk, records: &mut RecordStore, effects: &mut Effects) {
         let mut response = Response::Done;
         if let Request::Scrub { at_ms, .. } = self.request {
-            shelf.set_checked(self.id, at_ms);
+            records.set_checked(self.id, at_ms);
             chunk.checked_ms = at_ms;
             response = Response::Scrubbed(ScrubResult { bytes: chunk.head.bytes(), is_intact: true });
-            // A new record for each scrub would write all small chunks again.
+            // The time of the scrub stays in memory. A record holds the bytes of a small chunk, so a new one for each
+            // scrub would rewrite all data.
             if chunk.inline.is_some() {
-                return self.end(Ok((response, Bytes::new())), shelf, effects);
+                return self.end(Ok((response, Bytes::new())), records, effects);
             }
         }
-        shelf.unpin(self.id);
-        shelf.put(chunk, Durability::Strict, (self.reply, response));
+        records.unpin(self.id);
+        records.put(chunk, Durability::Strict, (self.reply, response));
     }
 }
 
@@ -124,7 +127,13 @@ impl Reads {
     }
 
     /// Begins any request but a put.
-    pub(super) fn begin(&mut self, request: Request, reply: Reply<Ask>, shelf: &mut Shelf, effects: &mut Effects) {
+    pub(super) fn begin(
+        &mut self,
+        request: Request,
+        reply: Reply<Ask>,
+        records: &mut RecordStore,
+        effects: &mut Effects,
+    ) {
         if is_long_read(&request) && self.long_reads >= LONG_READS_MAX {
             return self.waiting.push_back((request, reply));
         }
@@ -132,17 +141,17 @@ impl Reads {
             Request::Put { head, .. } | Request::Keep { head, .. } => head.id(),
             Request::Has(id) | Request::Read { id, .. } | Request::Scrub { id, .. } => id,
         };
-        let reading = Reading { id, mark: shelf.index().mark(id), request, reply, is_repeated: false };
+        let reading = Reading { id, mark: records.index().mark(id), request, reply, is_repeated: false };
         if reading.verifies() {
-            shelf.pin(id);
+            records.pin(id);
         }
-        self.first_read(reading, shelf, effects);
+        self.first_read(reading, records, effects);
     }
 
-    fn first_read(&mut self, reading: Reading, shelf: &mut Shelf, effects: &mut Effects) {
+    fn first_read(&mut self, reading: Reading, records: &mut RecordStore, effects: &mut Effects) {
         let id = reading.id;
-        let chunk = shelf.index().chunk(id);
-        let has_file = chunk.map_or(shelf.index().is_unrecorded(id), |chunk| chunk.has_file);
+        let chunk = records.index().chunk(id);
+        let has_file = chunk.map_or(records.index().is_unrecorded(id), |chunk| chunk.has_file);
         match (reading.request.clone(), chunk) {
             (Request::Keep { head, digest, .. }, _) if has_file => self.verify_file(reading, head, digest, effects),
             (Request::Read { offset, bytes, .. }, Some(_)) if has_file => {
@@ -150,7 +159,7 @@ impl Reads {
                 self.wait(reading, read, Step::Bytes, effects);
             }
             (_, Some(chunk)) => self.wait(reading, read_record(chunk.place), Step::Record(chunk.place), effects),
-            (_, None) => reading.end(Err(StoreError::Unknown), shelf, effects),
+            (_, None) => reading.end(Err(StoreError::Unknown), records, effects),
         }
     }
 
@@ -172,14 +181,14 @@ impl Reads {
         &mut self,
         number: u64,
         result: io::Result<Bytes>,
-        shelf: &mut Shelf,
+        records: &mut RecordStore,
         effects: &mut Effects,
     ) -> io::Result<()> {
         let Some((reading, step)) = self.open.remove(&number) else { return Ok(()) };
         self.long_reads -= usize::from(is_long_read(&reading.request));
-        self.step_done((reading, step), result, shelf, effects)?;
+        self.step_done((reading, step), result, records, effects)?;
         while let Some((request, reply)) = self.waiting.pop_front_if(|_| self.long_reads < LONG_READS_MAX) {
-            self.begin(request, reply, shelf, effects);
+            self.begin(request, reply, records, effects);
         }
         Ok(())
     }
@@ -188,28 +197,28 @@ impl Reads {
         &mut self,
         (reading, step): (Reading, Step),
         result: io::Result<Bytes>,
-        shelf: &mut Shelf,
+        records: &mut RecordStore,
         effects: &mut Effects,
     ) -> io::Result<()> {
-        // A missing file is damaged, as an empty one is.
+        // Treat a missing file as an empty one, which then fails the verification.
         let result = result.or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(Bytes::new()) } else { Err(it) });
         match (step, result) {
-            (Step::Sync(chunk), result) => result.map(|_| reading.end_intact(chunk, shelf, effects))?,
-            (step, Err(error)) if reading.is_repeated => reading.end_unreadable(&step, &error, shelf, effects),
+            (Step::Sync(chunk), result) => result.map(|_| reading.end_intact(chunk, records, effects))?,
+            (step, Err(error)) if reading.is_repeated => reading.end_unreadable(&step, &error, records, effects),
             (_, Err(_)) => {
                 // A compaction may have moved the record meanwhile.
-                let mark = shelf.index().mark(reading.id);
-                self.first_read(Reading { mark, is_repeated: true, ..reading }, shelf, effects);
+                let mark = records.index().mark(reading.id);
+                self.first_read(Reading { mark, is_repeated: true, ..reading }, records, effects);
             }
-            (Step::Bytes, Ok(bytes)) => reading.end(Ok((Response::Done, bytes)), shelf, effects),
+            (Step::Bytes, Ok(bytes)) => reading.end(Ok((Response::Done, bytes)), records, effects),
             (Step::Record(place), Ok(bytes)) => match Record::read(place.pack, place.offset, &bytes) {
                 Some((_, Record::Chunk(chunk))) if chunk.head.id() == reading.id => {
-                    self.record_read(reading, chunk, shelf, effects)
+                    self.record_read(reading, chunk, records, effects)
                 }
                 _ => {
-                    shelf.packs_mut().suspect(place.pack);
-                    shelf.lose_record(reading.id, reading.mark);
-                    reading.end(Err(StoreError::Unknown), shelf, effects);
+                    records.packs_mut().suspect(place.pack);
+                    records.lose_record(reading.id, reading.mark);
+                    reading.end(Err(StoreError::Unknown), records, effects);
                 }
             },
             (Step::Block(head, digest, mut sums), Ok(block)) => {
@@ -223,14 +232,14 @@ impl Reads {
                 if part_digest(&chunk.sums) == digest && taken == head.bytes() {
                     self.wait(reading, DiskOp::Sync { name: chunk_path(head.id()) }, Step::Sync(chunk), effects);
                 } else {
-                    reading.end_damaged(taken, shelf, effects);
+                    reading.end_damaged(taken, records, effects);
                 }
             }
         }
         Ok(())
     }
 
-    fn record_read(&mut self, reading: Reading, chunk: Chunk, shelf: &mut Shelf, effects: &mut Effects) {
+    fn record_read(&mut self, reading: Reading, chunk: Chunk, records: &mut RecordStore, effects: &mut Effects) {
         let recorded = part_digest(&chunk.sums);
         let (head, digest) = match reading.request {
             Request::Keep { head, digest, .. } => (head, digest),
@@ -238,23 +247,23 @@ impl Reads {
             Request::Read { offset, bytes, .. } => {
                 let all = chunk.inline.unwrap_or_default();
                 let [start, end] = [offset, offset.saturating_add(bytes)].map(|at| at.min(all.len() as u64) as usize);
-                return reading.end(Ok((Response::Done, all.slice(start..end))), shelf, effects);
+                return reading.end(Ok((Response::Done, all.slice(start..end))), records, effects);
             }
             Request::Has(_) | Request::Put { .. } => {
-                let checked_ms = shelf.index().chunk(reading.id).map(|it| it.checked_ms).filter(|at_ms| *at_ms > 0);
-                let is_unreadable = shelf.index().unreadable().contains(&reading.id);
+                let checked_ms = records.index().chunk(reading.id).map(|it| it.checked_ms).filter(|at_ms| *at_ms > 0);
+                let is_unreadable = records.index().unreadable().contains(&reading.id);
                 let checked_ms = if is_unreadable { PartInfo::UNREADABLE } else { checked_ms };
                 let info = PartInfo { bytes: chunk.head.bytes(), sums: chunk.sums, checked_ms };
-                return reading.end(Ok((Response::Held(info), Bytes::new())), shelf, effects);
+                return reading.end(Ok((Response::Held(info), Bytes::new())), records, effects);
             }
         };
         let Some(bytes) = &chunk.inline else { return self.verify_file(reading, head, digest, effects) };
         let mut sums = PartHasher::new(&head.layout, reading.id.part);
         sums.push(bytes);
         if part_digest(&sums.finish()) == digest {
-            reading.end_intact(Chunk { head, ..chunk }, shelf, effects);
+            reading.end_intact(Chunk { head, ..chunk }, records, effects);
         } else {
-            reading.end_damaged(bytes.len() as u64, shelf, effects);
+            reading.end_damaged(bytes.len() as u64, records, effects);
         }
     }
 }

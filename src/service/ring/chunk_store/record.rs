@@ -5,8 +5,8 @@
 //!   index    [crc32c 4][summaries]
 //! ```
 //!
-//! After damage, a scan searches for the next frame. A frame is valid only at its own place, so the scan never takes the
-//! content of a stored file for records.
+//! After damage, a scan searches for the next frame. The checksum covers the frame's position, so the scan never
+//! mistakes the content of a stored file, which may itself be a pack, for records.
 
 use super::call::{Head, Label};
 use crate::base::codec::put_head;
@@ -45,11 +45,11 @@ pub(in crate::service::ring) struct Chunk {
 pub(super) enum Record {
     Chunk(Chunk),
     Label(PushId, Label),
-    /// The record at this place no longer counts.
+    /// A tombstone for the record at this position.
     Deletion(Place),
 }
 
-/// What a start needs to know about a record.
+/// A record without its payload: all that startup needs to rebuild the index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) enum Summary {
     Chunk { record: ChunkRecord, checked_ms: u64, file_bytes: Option<u64> },
@@ -57,7 +57,7 @@ pub(super) enum Summary {
     Deletion(Place),
 }
 
-/// Returns a number that changes with the label.
+/// Returns a fingerprint of the label, by which the index detects changes.
 pub(super) fn stamp(label: &Label) -> u64 {
     let mut bytes = Vec::new();
     put_head(&mut bytes, label);

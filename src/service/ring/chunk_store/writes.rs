@@ -1,18 +1,17 @@
-//! Chunks that arrive. A small chunk waits in memory, a large one in `stage/`.
+//! Receives chunks, piece by piece. A small chunk waits in memory, a large one in `stage/`.
 //!
-//! A size that is only announced must not take room from other chunks:
+//! A client can announce a huge file and never send it. That must neither take the space of other chunks, nor make the
+//! disk count as full:
 //!
 //! ```text
 //!   allocate all bytes -> fit      -> keep at most RESERVED_BYTES
 //!                      -> do not   -> allocate one block -> fits: TooLarge; does not: Full
 //! ```
 
-use super::call::StoreError;
-use super::call::{Ask, Config, Head, Held, Mark, Response, Seal};
-use super::disk::{Effects, LARGE_BYTES, STAGE, Waiter, chunk_path, path_in};
-use super::index::parts_of;
+use super::call::{Ask, Config, Head, Held, Mark, Response, Seal, StoreError};
+use super::effects::{Effects, LARGE_BYTES, STAGE, Waiter, chunk_path, path_in};
 use super::record::Chunk;
-use super::shelf::Shelf;
+use super::record_store::{RecordStore, parts_of};
 use crate::component::{DiskOp, Reply};
 use crate::service::ring::durability::Durability;
 use crate::service::ring::hashing::{PartHasher, part_digest};
@@ -42,7 +41,7 @@ pub(super) struct Put {
 
 struct Incomplete {
     head: Head,
-    /// Tells this attempt from earlier ones, whose disk operations may still be under way.
+    /// Distinguishes this attempt from earlier ones, whose disk operations may still be in flight.
     attempt: u64,
     sums: PartHasher,
     /// The bytes of a small chunk.
@@ -53,7 +52,7 @@ struct Incomplete {
 /// What a put waits for.
 enum Step {
     Allocation(Put),
-    /// The chunk does not fit. Does one block?
+    /// The chunk does not fit. Allocating one block shows whether the disk is full, or only this chunk is too large.
     Probe(Reply<Ask>),
     Write(Reply<Ask>, Option<Seal>),
     Sync(Reply<Ask>, Chunk),
@@ -61,7 +60,7 @@ enum Step {
     Rename(Reply<Ask>, Chunk, Durability),
 }
 
-/// See the module.
+/// The chunks that are being received.
 #[derive(Default)]
 pub(super) struct Writes {
     incomplete: BTreeMap<PartId, Incomplete>,
@@ -117,29 +116,34 @@ impl Writes {
         effects.disk(op, Waiter::Write(self.numbered));
     }
 
-    pub(super) fn put(&mut self, put: Put, shelf: &mut Shelf, effects: &mut Effects) {
+    pub(super) fn put(&mut self, put: Put, records: &mut RecordStore, effects: &mut Effects) {
         let (head, id, bytes) = (put.head, put.head.id(), put.head.bytes());
         let is_reserved = |it: &Incomplete| it.head == head && it.sums.taken() == 0 && !it.is_sealed;
         if put.offset > 0 || self.incomplete.get(&id).is_some_and(is_reserved) && !put.bytes.is_empty() {
-            return self.write(put, shelf, effects);
+            return self.write(put, records, effects);
         }
         self.discard(id, effects);
         if bytes > CHUNK_BYTES_MAX {
             return effects.answer(put.reply, Err(StoreError::TooLarge));
         }
-        if self.incomplete.len() >= INCOMPLETE_MAX || shelf.is_busy() {
+        if self.incomplete.len() >= INCOMPLETE_MAX || records.is_busy() {
             return effects.answer(put.reply, Err(StoreError::Busy));
         }
         self.numbered += 1;
         let (attempt, sums) = (self.numbered, PartHasher::new(&head.layout, id.part));
         self.incomplete.insert(id, Incomplete { head, attempt, sums, inline: Vec::new(), is_sealed: false });
         if bytes < LARGE_BYTES {
-            return self.write(put, shelf, effects);
+            return self.write(put, records, effects);
         }
         self.wait(id, DiskOp::Allocate { name: path_in(STAGE, id), bytes }, Step::Allocation(put), effects);
     }
 
-    fn write(&mut self, Put { head, offset, bytes, seal, reply }: Put, shelf: &mut Shelf, effects: &mut Effects) {
+    fn write(
+        &mut self,
+        Put { head, offset, bytes, seal, reply }: Put,
+        records: &mut RecordStore,
+        effects: &mut Effects,
+    ) {
         let id = head.id();
         let is_shorter = |begun: &Head| {
             let is_one_part = (begun.layout.parts(), head.layout.parts()) == (1, 1);
@@ -156,7 +160,7 @@ impl Writes {
             return self.refuse(id, reply, StoreError::OutOfOrder(taken), effects);
         }
         if std::mem::replace(&mut chunk.head, head) != head {
-            // A verification takes a file that is longer than its chunk for damaged.
+            // Truncate the file: a later verification would count one that is longer than its chunk as damaged.
             let shorten = DiskOp::Allocate { name: path_in(STAGE, id), bytes: head.bytes() };
             return self.wait(id, shorten, Step::Allocation(Put { head, offset, bytes, seal, reply }), effects);
         }
@@ -164,13 +168,20 @@ impl Writes {
         chunk.is_sealed = seal.is_some();
         if head.bytes() < LARGE_BYTES {
             chunk.inline.extend_from_slice(&bytes);
-            return self.written(id, reply, seal, shelf, effects);
+            return self.written(id, reply, seal, records, effects);
         }
-        // Even without bytes: the seal must wait for the results of the earlier writes.
+        // Write even if there are no bytes, so that the seal waits for the results of the earlier writes.
         self.wait(id, DiskOp::WriteAt { name: path_in(STAGE, id), offset, bytes }, Step::Write(reply, seal), effects);
     }
 
-    fn written(&mut self, id: PartId, reply: Reply<Ask>, seal: Option<Seal>, shelf: &mut Shelf, effects: &mut Effects) {
+    fn written(
+        &mut self,
+        id: PartId,
+        reply: Reply<Ask>,
+        seal: Option<Seal>,
+        records: &mut RecordStore,
+        effects: &mut Effects,
+    ) {
         let (Some(Seal { digest, durability }), Some(open)) = (seal, self.incomplete.get_mut(&id)) else {
             return effects.answer(reply, Ok(Response::Done));
         };
@@ -181,41 +192,56 @@ impl Writes {
             let why = if taken < head.bytes() { StoreError::Short(taken) } else { StoreError::Wrong };
             return self.refuse(id, reply, why, effects);
         }
-        // A copy that may be synced must not give way to one that is not.
-        let durability = if shelf.index().chunk(id).is_some() { Durability::Strict } else { durability };
+        // The existing copy may be synced, so its replacement must be synced too.
+        let durability = if records.index().chunk(id).is_some() { Durability::Strict } else { durability };
         let chunk = Chunk { head, checked_ms: 0, sums, inline };
         if chunk.inline.is_none() && durability == Durability::Strict && !planted!(self.config.mutant, FileUnsynced) {
             return self.wait(id, DiskOp::Sync { name: path_in(STAGE, id) }, Step::Sync(reply, chunk), effects);
         }
-        self.finish(chunk, durability, reply, shelf, effects);
+        self.finish(chunk, durability, reply, records, effects);
     }
 
-    fn finish(&mut self, chunk: Chunk, level: Durability, reply: Reply<Ask>, shelf: &mut Shelf, effects: &mut Effects) {
+    fn finish(
+        &mut self,
+        chunk: Chunk,
+        level: Durability,
+        reply: Reply<Ask>,
+        records: &mut RecordStore,
+        effects: &mut Effects,
+    ) {
         let id = chunk.head.id();
         self.incomplete.remove(&id);
         if chunk.inline.is_some() {
-            return shelf.put(chunk, level, (reply, Response::Done));
+            return records.put(chunk, level, (reply, Response::Done));
         }
         // Without the pin, the deletion of an older copy could remove the new file.
-        shelf.pin(id);
+        records.pin(id);
         let rename = DiskOp::Rename { from: path_in(STAGE, id), to: chunk_path(id) };
         self.wait(id, rename, Step::Rename(reply, chunk, level), effects);
     }
 
-    /// Continues the put that waits under this number. A failure costs only its chunk, whose file is new.
-    pub(super) fn disk_done(&mut self, number: u64, result: io::Result<()>, shelf: &mut Shelf, effects: &mut Effects) {
+    /// Continues the put that waits under this number. A failure refuses only this chunk, because no other chunk shares
+    /// its file.
+    pub(super) fn disk_done(
+        &mut self,
+        number: u64,
+        result: io::Result<()>,
+        records: &mut RecordStore,
+        effects: &mut Effects,
+    ) {
         let Some((id, attempt, step)) = self.steps.remove(&number) else { return };
         let is_current = self.incomplete.get(&id).is_some_and(|chunk| chunk.attempt == attempt);
         let allocate = |bytes| DiskOp::Allocate { name: path_in(STAGE, id), bytes };
-        let lacks_room = |error: &io::Error| matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::FileTooLarge);
+        let lacks_space = |error: &io::Error| matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::FileTooLarge);
         match (step, result) {
             (Step::Rename(reply, chunk, level), Ok(())) => {
-                shelf.unpin(id);
-                shelf.put(chunk, level, (reply, Response::Done));
+                records.unpin(id);
+                records.put(chunk, level, (reply, Response::Done));
             }
-            // What keeps an older copy from being read may also keep it from being replaced. A restart would not help.
+            // Not fatal: whatever makes an older copy unreadable may also keep it from being replaced, and a restart
+            // would not help.
             (Step::Rename(reply, ..), Err(error)) => {
-                shelf.unpin(id);
+                records.unpin(id);
                 if !self.incomplete.contains_key(&id) {
                     effects.disk(DiskOp::Remove { name: path_in(STAGE, id) }, Waiter::Required);
                 }
@@ -223,8 +249,8 @@ impl Writes {
                 effects.answer(reply, Err(why));
             }
             (step, _) if !is_current => effects.answer(step.into_reply(), Err(StoreError::Unknown)),
-            (Step::Allocation(put), Err(error)) if lacks_room(&error) && put.head.bytes() > BLOCK_BYTES => {
-                shelf.packs_mut().room_is_short();
+            (Step::Allocation(put), Err(error)) if lacks_space(&error) && put.head.bytes() > BLOCK_BYTES => {
+                records.packs_mut().note_low_space();
                 self.wait(id, allocate(BLOCK_BYTES), Step::Probe(put.reply), effects);
             }
             (step, Err(error)) => {
@@ -235,11 +261,11 @@ impl Writes {
                 if put.head.bytes() > RESERVED_BYTES && put.offset == 0 {
                     effects.disk(allocate(RESERVED_BYTES), Waiter::Nobody);
                 }
-                self.write(put, shelf, effects);
+                self.write(put, records, effects);
             }
             (Step::Probe(reply), Ok(())) => self.refuse(id, reply, StoreError::TooLarge, effects),
-            (Step::Write(reply, seal), Ok(())) => self.written(id, reply, seal, shelf, effects),
-            (Step::Sync(reply, chunk), Ok(())) => self.finish(chunk, Durability::Strict, reply, shelf, effects),
+            (Step::Write(reply, seal), Ok(())) => self.written(id, reply, seal, records, effects),
+            (Step::Sync(reply, chunk), Ok(())) => self.finish(chunk, Durability::Strict, reply, records, effects),
         }
     }
 }

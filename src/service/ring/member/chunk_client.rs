@@ -1,8 +1,9 @@
-//! Numbers the requests to all nodes, and ends each with exactly one delivery, unless its asker cancels it.
+//! Sends requests to the members, including this one, and matches their answers. Each request ends with exactly one
+//! [`Delivery`], be it an answer or a timeout, unless its requester cancels it. [`ReadWindows`] is the flow control for
+//! reads.
 
 use super::message::{Message, Request};
-use super::read_windows::{ReadWindows, WindowId};
-use super::signal::{Asker, ClientId, Delivery, Heard, Host, Source};
+use super::signal::{ClientId, Delivery, Host, NodeAnswer, Requester, Source};
 use crate::base::id::{Incarnation, NodeId};
 use crate::component::{Context, Lane, PeerRole, Time, To};
 use crate::service::ring::chunk_store;
@@ -10,24 +11,30 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+/// A message with more bytes takes the lane for bulk data.
+const SHORT_BYTES: usize = 4096;
+
+/// How long an abandoned read keeps its place in the window. A holder whose disk takes longer sends no answer at all.
+const UNWANTED_READ_TIMEOUT: Duration = Duration::from_secs(60);
+
 struct Open {
     node: NodeId,
     /// `None` for this node.
     incarnation: Option<Incarnation>,
-    asker: Asker,
+    requester: Requester,
     until: Time,
     /// The time that the request may take once it no longer waits behind earlier ones.
     timeout: Duration,
     is_bulk: bool,
-    /// The asker has a choice, so it need not wait for a suspected node.
-    is_impatient: bool,
+    /// Whether the request ends as soon as its node is suspected, because the requester can go on without that node.
+    ends_on_suspicion: bool,
     /// Set for the read of a block.
     window: Option<WindowId>,
     /// A read that waits for room in its window.
     unsent: Option<Request>,
 }
 
-/// See the module.
+/// The open requests of this member, and the messages that it is about to send.
 #[derive(Default)]
 pub(super) struct ChunkClient {
     numbered: u64,
@@ -36,15 +43,9 @@ pub(super) struct ChunkClient {
     /// Requests to this node.
     own: VecDeque<(Source, Request, Bytes)>,
     deliveries: VecDeque<Delivery>,
-    /// The messages of this run, each with whether it is bulk data.
+    /// The messages for the next `flush`, each with whether it is bulk data.
     outgoing: Vec<(Incarnation, bool, Message, Bytes)>,
 }
-
-/// A message with more bytes takes the lane for bulk data.
-const SHORT_BYTES: usize = 4096;
-
-/// How long a read that nobody waits for keeps its place in the window. A holder whose disk takes longer sends no answer.
-const UNWANTED_READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl ChunkClient {
     pub(super) fn len(&self) -> usize {
@@ -64,30 +65,30 @@ impl ChunkClient {
         &mut self,
         node: NodeId,
         (request, bytes): (Request, Bytes),
-        asker: Asker,
+        requester: Requester,
         until: Time,
         cx: &mut Context<'_, impl Host>,
     ) {
-        if let Some(number) = self.begin(node, (&request, &bytes), asker, until, cx) {
+        if let Some(number) = self.begin(node, (&request, &bytes), requester, until, cx) {
             self.dispatch(number, request, bytes);
         }
     }
 
-    /// Asks a node for a block, as soon as there is room in its [window](super::read_windows).
+    /// Asks a node for a block, as soon as there is room in its [window](ReadWindows).
     pub(super) fn read(
         &mut self,
         window: WindowId,
         read: chunk_store::Request,
-        asker: Asker,
+        requester: Requester,
         until: Time,
         cx: &mut Context<'_, impl Host>,
     ) {
         let length = if let chunk_store::Request::Read { bytes, .. } = read { bytes } else { 0 };
         let request = Request::Store(read);
         if length <= SHORT_BYTES as u64 {
-            return self.ask(window.0, (request, Bytes::new()), asker, until, cx);
+            return self.ask(window.0, (request, Bytes::new()), requester, until, cx);
         }
-        if let Some(number) = self.begin(window.0, (&request, &Bytes::new()), asker, until, cx)
+        if let Some(number) = self.begin(window.0, (&request, &Bytes::new()), requester, until, cx)
             && let Some(open) = self.open.get_mut(&number)
         {
             (open.window, open.unsent) = (Some(window), Some(request));
@@ -101,28 +102,30 @@ impl ChunkClient {
         &mut self,
         node: NodeId,
         (request, bytes): (&Request, &Bytes),
-        asker: Asker,
+        requester: Requester,
         until: Time,
         cx: &Context<'_, impl Host>,
     ) -> Option<u64> {
         let incarnation = cx.members().get(node).map(|peer| peer.incarnation).filter(|_| node != cx.me().node);
         if incarnation.is_none() && node != cx.me().node {
-            self.deliveries.push_back(Delivery { asker, node, heard: None });
+            self.deliveries.push_back(Delivery { requester, node, heard: None });
             return None;
         }
-        // The pieces of a large chunk must not overtake each other.
+        // All pieces of a large chunk take the same lane, even short ones, so that they cannot overtake each other.
         let is_piece = matches!(request, Request::Store(chunk_store::Request::Put { seal: None, .. }));
         let is_bulk = bytes.len() > SHORT_BYTES || is_piece && !bytes.is_empty();
-        let is_impatient = match request {
+        let ends_on_suspicion = match request {
             Request::Store(chunk_store::Request::Put { offset, seal, .. }) => {
                 *offset == 0 && (seal.is_some() || bytes.is_empty())
             }
-            Request::Store(chunk_store::Request::Has(_)) => matches!(asker, Asker::Audit(..) | Asker::Readers(_)),
+            Request::Store(chunk_store::Request::Has(_)) => {
+                matches!(requester, Requester::Audit(..) | Requester::Readers(_))
+            }
             request => matches!(request, Request::Fetch(_) | Request::Store(chunk_store::Request::Keep { .. })),
         };
         let (timeout, window, unsent) = (until.since(cx.now()), None, None);
         self.numbered += 1;
-        let open = Open { node, incarnation, asker, until, timeout, is_bulk, is_impatient, window, unsent };
+        let open = Open { node, incarnation, requester, until, timeout, is_bulk, ends_on_suspicion, window, unsent };
         self.open.insert(self.numbered, open);
         Some(self.numbered)
     }
@@ -144,7 +147,7 @@ impl ChunkClient {
     }
 
     /// Takes an answer from the node that was asked.
-    pub(super) fn answered(&mut self, (from, number): Source, heard: Heard, now: Time) {
+    pub(super) fn answered(&mut self, (from, number): Source, heard: NodeAnswer, now: Time) {
         if self.open.get(&number).is_some_and(|open| open.incarnation == from) {
             let bytes = heard.as_ref().and_then(|it| it.as_ref().ok()).map_or(0, |(_, bytes)| bytes.len());
             self.queue_moved((from, number), bytes, now);
@@ -153,9 +156,9 @@ impl ChunkClient {
         }
     }
 
-    /// Restarts the timeouts of the requests that have waited behind the bytes of the request `number`.
-    /// On a thin link or a slow disk they are only slow, and asking another node would send their bytes twice. A request that hangs
-    /// becomes the oldest, and so still ends.
+    /// Restarts the timeouts of the requests that were queued behind the bytes of the request `number`. On a slow link
+    /// or disk they are making progress, and asking another node would transfer their bytes twice. A request that
+    /// really hangs becomes the oldest, and so still times out.
     fn queue_moved(&mut self, (from, number): Source, answer_bytes: usize, now: Time) {
         if answer_bytes > SHORT_BYTES || self.open.get(&number).is_some_and(|open| open.is_bulk && from.is_some()) {
             let later = self.open.range_mut(number..).filter(|(_, open)| open.incarnation == from);
@@ -164,7 +167,7 @@ impl ChunkClient {
     }
 
     /// Answers a request of any member.
-    pub(super) fn answer(&mut self, source: Source, heard: Heard, cx: &mut Context<'_, impl Host>) {
+    pub(super) fn answer(&mut self, source: Source, heard: NodeAnswer, cx: &mut Context<'_, impl Host>) {
         match (source, heard) {
             ((None, _), heard) => self.answered(source, heard, cx.now()),
             ((Some(to), number), Some(result))
@@ -182,7 +185,8 @@ impl ChunkClient {
         }
     }
 
-    /// Sends the messages of this run. Sorted by receiver, they share a block, and so one encryption and one write.
+    /// Sends the queued messages. They are sorted by receiver, so that the transport can batch them into one encryption
+    /// and one write.
     pub(super) fn send(&mut self, cx: &mut Context<'_, impl Host>) {
         self.outgoing.sort_by_key(|(to, is_bulk, ..)| (*to, *is_bulk));
         for (to, is_bulk, message, bytes) in self.outgoing.drain(..) {
@@ -190,10 +194,10 @@ impl ChunkClient {
         }
     }
 
-    fn end(&mut self, number: u64, heard: Heard) {
-        if let Some(Open { asker, node, window, .. }) = self.open.remove(&number) {
+    fn end(&mut self, number: u64, heard: NodeAnswer) {
+        if let Some(Open { requester, node, window, .. }) = self.open.remove(&number) {
             window.into_iter().for_each(|window| self.windows.remove(window, number));
-            self.deliveries.push_back(Delivery { asker, node, heard });
+            self.deliveries.push_back(Delivery { requester, node, heard });
         }
     }
 
@@ -201,13 +205,13 @@ impl ChunkClient {
         self.open.iter().filter(|(_, open)| is_chosen(open)).map(|(number, _)| *number).collect()
     }
 
-    /// Ends a request for its asker. A read that was sent stays in its window for as long as the holder may work on it.
+    /// Ends a request for its requester. A read that was sent stays in its window for as long as the holder may work on it.
     fn give_up(&mut self, number: u64, now: Time) {
         match self.open.get_mut(&number) {
-            Some(open) if open.window.is_some() && open.unsent.is_none() && open.asker != Asker::Nobody => {
-                let asker = std::mem::replace(&mut open.asker, Asker::Nobody);
+            Some(open) if open.window.is_some() && open.unsent.is_none() && open.requester != Requester::Nobody => {
+                let requester = std::mem::replace(&mut open.requester, Requester::Nobody);
                 open.until = now + UNWANTED_READ_TIMEOUT;
-                self.deliveries.push_back(Delivery { asker, node: open.node, heard: None });
+                self.deliveries.push_back(Delivery { requester, node: open.node, heard: None });
             }
             _ => self.end(number, None),
         }
@@ -216,7 +220,7 @@ impl ChunkClient {
     /// Drops the reads of blocks for a client, without deliveries.
     pub(super) fn cancel_reads(&mut self, id: ClientId, now: Time) {
         let delivered = self.deliveries.len();
-        for number in self.numbers(|open| open.window.is_some() && open.asker.client() == Some(id)) {
+        for number in self.numbers(|open| open.window.is_some() && open.requester.client() == Some(id)) {
             self.give_up(number, now);
         }
         self.deliveries.truncate(delivered);
@@ -228,7 +232,7 @@ impl ChunkClient {
     }
 
     pub(super) fn expire(&mut self, now: Time, is_suspected: impl Fn(NodeId) -> bool) {
-        for number in self.numbers(|open| open.until <= now || open.is_impatient && is_suspected(open.node)) {
+        for number in self.numbers(|open| open.until <= now || open.ends_on_suspicion && is_suspected(open.node)) {
             self.give_up(number, now);
         }
         self.fill_windows();
@@ -240,5 +244,81 @@ impl ChunkClient {
 
     pub(super) fn next_delivery(&mut self) -> Option<Delivery> {
         self.deliveries.pop_front()
+    }
+}
+
+/// The windows of all nodes for the bulk reads of one holder add up to about this many bytes. Short reads add half of that.
+const HOLDER_BYTES: u64 = 32 << 20;
+const WINDOW_BYTES_MIN: u64 = 2 << 20;
+const WINDOW_BYTES_MAX: u64 = 8 << 20;
+
+/// Each holder has one window for each of these, so that short reads do not queue behind downloads and repairs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum ReadKind {
+    Short,
+    Bulk,
+}
+
+pub(super) type WindowId = (NodeId, ReadKind);
+
+/// The length of each read, by the number of its request.
+#[derive(Default)]
+struct Window {
+    sent: BTreeMap<u64, u64>,
+    sent_bytes: u64,
+    waiting: BTreeMap<u64, u64>,
+}
+
+/// Limits the bytes that this node has requested from each holder, and not received yet.
+///
+/// A holder cannot take back a block that it has read: the block stays in its memory until the link has delivered it.
+/// So a request keeps its place in the window until its answer arrives, even if nobody waits for it any more. Further
+/// requests wait on this node, where they cost nothing and can be cancelled.
+#[derive(Default)]
+struct ReadWindows {
+    windows: BTreeMap<WindowId, Window>,
+    nodes: u64,
+}
+
+fn window_bytes(kind: ReadKind, nodes: u64) -> u64 {
+    let bytes = (HOLDER_BYTES / nodes.max(1)).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
+    if kind == ReadKind::Bulk { bytes } else { bytes / 2 }
+}
+
+impl ReadWindows {
+    /// Sets the number of nodes that share each holder.
+    fn set_nodes(&mut self, nodes: usize) {
+        self.nodes = nodes as u64;
+    }
+
+    fn is_full(&self, id: WindowId) -> bool {
+        self.windows.get(&id).is_some_and(|window| window.sent_bytes >= window_bytes(id.1, self.nodes))
+    }
+
+    /// Queues the request with this number.
+    fn add(&mut self, id: WindowId, number: u64, bytes: u64) {
+        self.windows.entry(id).or_default().waiting.insert(number, bytes);
+    }
+
+    /// Forgets a request that was answered, never will be, or was not sent.
+    fn remove(&mut self, id: WindowId, number: u64) {
+        let Some(window) = self.windows.get_mut(&id) else { return };
+        window.waiting.remove(&number);
+        window.sent_bytes -= window.sent.remove(&number).unwrap_or(0);
+        if window.sent.is_empty() && window.waiting.is_empty() {
+            self.windows.remove(&id);
+        }
+    }
+
+    /// Returns the number of a request that may be sent now.
+    fn next_to_send(&mut self) -> Option<u64> {
+        let mut open =
+            self.windows.iter_mut().filter(|((_, kind), it)| it.sent_bytes < window_bytes(*kind, self.nodes));
+        open.find_map(|(_, window)| {
+            let (number, bytes) = window.waiting.pop_first()?;
+            window.sent.insert(number, bytes);
+            window.sent_bytes += bytes;
+            Some(number)
+        })
     }
 }

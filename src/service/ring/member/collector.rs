@@ -1,23 +1,29 @@
-//! Deletes the chunks that the catalog does not need on this node, by the rules of [the catalog](crate::service::ring::catalog).
+//! Garbage collection: deletes the chunks that the catalog does not need on this node, by the rules of [the
+//! catalog](crate::service::ring::catalog#when-a-node-deletes-a-chunk).
 //!
 //! ```text
-//!   a verdict -> a short wait -> no download needs the chunk -> for a surplus copy, the holders confirm theirs -> delete
+//!   a verdict -> a grace period -> no download needs the chunk -> for a surplus copy, the holders confirm theirs -> delete
 //! ```
 
 use super::env::{Env, time_for};
-use super::readers::Readers;
-use super::signal::{Asker, Heard, Host, Signal};
+use super::message::Request;
+use super::signal::{Host, NodeAnswer, Requester, Signal};
+use super::sources::HAS_TIMEOUT;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
-use crate::service::ring::chunk_store::{Delete, Head, Mark, Request};
+use crate::service::ring::catalog::encoded;
+use crate::service::ring::chunk_store::{self, Delete, Head, Mark};
+use crate::service::ring::decode::whole;
 use crate::service::ring::hashing::Hash;
-use crate::service::ring::ids::PartId;
+use crate::service::ring::ids::{PartId, PushId};
+use crate::service::ring::netmap::NodeStatus;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// How long a chunk stays for reads that are about to begin at a replica that lags, unless the time for undo is shorter.
-const KEPT_FOR: Duration = Duration::from_secs(30);
+/// The grace period, unless the undo period is shorter. A lagging replica may still begin a read of the chunk
+/// meanwhile.
+const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The nodes are asked again after this time for a chunk that a download needs.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(2);
@@ -39,9 +45,10 @@ pub(super) struct Proof {
     pub(super) holders: Vec<NodeId>,
 }
 
-/// See the module.
+/// The chunks on their way to deletion.
 #[derive(Default)]
 pub(super) struct Collector {
+    /// The chunks in their grace period, each with its end.
     queue: VecDeque<(Time, PartId)>,
     /// Chunks that a download has needed, each with the time of the next question.
     in_use: VecDeque<(Time, PartId)>,
@@ -51,15 +58,15 @@ pub(super) struct Collector {
     next_question: Time,
     /// Chunks that no download needs.
     unused: VecDeque<PartId>,
-    /// The newest verdict of each chunk in those four places.
+    /// The newest verdict for each chunk in `queue`, `in_use`, `asked` and `unused`.
     verdicts: BTreeMap<PartId, (Mark, Option<Box<Proof>>)>,
     /// The number of holders that have not confirmed yet, and whether one has failed.
     confirming: BTreeMap<PartId, (Mark, usize, bool)>,
-    condemned: Vec<(PartId, Mark)>,
+    to_delete: Vec<(PartId, Mark)>,
     /// Chunks that need a new verdict.
-    spared: Vec<PartId>,
-    /// Chunks that have waited, but whose mark was outdated then. Each compaction changes marks, so a second wait could
-    /// end in the same way.
+    kept: Vec<PartId>,
+    /// Chunks that have passed their grace period, but were kept because their mark had changed. They skip the next
+    /// one: each compaction changes marks, so they might otherwise never be deleted.
     overdue: BTreeSet<PartId>,
 }
 
@@ -72,9 +79,9 @@ impl Collector {
     pub(super) fn add(&mut self, id: PartId, mark: Mark, proof: Option<Proof>, env: &Env<'_, '_, impl Host>) -> bool {
         let has_room = self.len() < WAITING_MAX;
         if has_room && self.verdicts.insert(id, (mark, proof.map(Box::new))).is_none() {
-            match self.overdue.remove(&id) && !planted!(env.it.config.mutant, WaitsAgain) {
+            match self.overdue.remove(&id) && !planted!(env.shared.config.mutant, WaitsAgain) {
                 true => self.queue.push_front((env.now(), id)),
-                false => self.queue.push_back((env.now() + KEPT_FOR.min(env.it.config.undo), id)),
+                false => self.queue.push_back((env.now() + GRACE_PERIOD.min(env.shared.config.undo), id)),
             }
         }
         has_room
@@ -82,40 +89,41 @@ impl Collector {
 
     /// Deletes a chunk that no download can read.
     pub(super) fn add_now(&mut self, id: PartId, mark: Mark) {
-        self.condemned.push((id, mark));
+        self.to_delete.push((id, mark));
     }
 
-    /// The chunk is needed again. Its verdict would still be safe, but would cost a new fetch.
+    /// Cancels the deletion of a chunk that is needed again. Deleting it would still be safe, but would cost a new
+    /// fetch.
     pub(super) fn remove(&mut self, id: PartId) {
         self.verdicts.remove(&id);
         self.overdue.remove(&id);
     }
 
-    /// The store has kept these chunks. They need a new verdict, but no new wait.
+    /// Takes the chunks that the store has kept. They need a new verdict, but no new grace period.
     pub(super) fn not_deleted(&mut self, ids: Vec<PartId>) {
         if self.overdue.len() >= WAITING_MAX {
             self.overdue.clear();
         }
         self.overdue.extend(&ids);
-        self.spared.extend(ids);
+        self.kept.extend(ids);
     }
 
-    pub(super) fn heard(&mut self, id: PartId, has_copy: bool) {
+    pub(super) fn on_answer(&mut self, id: PartId, has_copy: bool) {
         let Some((mark, open, has_failed)) = self.confirming.remove(&id) else { return };
         match (open - 1, has_failed || !has_copy) {
-            (0, false) => self.condemned.push((id, mark)),
-            (0, true) => self.spared.push(id),
+            (0, false) => self.to_delete.push((id, mark)),
+            (0, true) => self.kept.push(id),
             (open, has_failed) => _ = self.confirming.insert(id, (mark, open, has_failed)),
         }
     }
 
-    pub(super) fn take_spared(&mut self) -> Vec<PartId> {
-        std::mem::take(&mut self.spared)
+    pub(super) fn take_kept(&mut self) -> Vec<PartId> {
+        std::mem::take(&mut self.kept)
     }
 
     /// Takes a node's answer to the question for its downloads.
-    pub(super) fn readers_heard(&mut self, round: u64, node: NodeId, heard: Heard, now: Time) {
-        self.readers.heard(round, node, heard, now);
+    pub(super) fn on_readers_answer(&mut self, round: u64, node: NodeId, heard: NodeAnswer, now: Time) {
+        self.readers.on_answer(round, node, heard, now);
     }
 
     /// Sorts the chunks of a question that all nodes have answered, and asks the next one.
@@ -143,27 +151,86 @@ impl Collector {
     pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
         self.ask_readers(env);
         while self.confirming.len() < CONFIRMING_MAX
-            && self.condemned.len() < DELETED_MAX
+            && self.to_delete.len() < DELETED_MAX
             && let Some(id) = self.unused.pop_front()
         {
             match self.verdicts.remove(&id) {
-                Some((mark, None)) => self.condemned.push((id, mark)),
-                Some(_) if self.confirming.contains_key(&id) => self.spared.push(id),
+                Some((mark, None)) => self.to_delete.push((id, mark)),
+                Some(_) if self.confirming.contains_key(&id) => self.kept.push(id),
                 Some((mark, Some(proof))) => {
                     let Proof { head, digest, holders } = *proof;
                     self.confirming.insert(id, (mark, holders.len(), false));
                     for node in holders {
-                        let keep = Request::Keep { head, digest, name: None };
-                        env.ask_store(node, keep, Bytes::new(), Asker::Collector(id), time_for(head.bytes()));
+                        let keep = chunk_store::Request::Keep { head, digest, name: None };
+                        env.ask_store(node, keep, Bytes::new(), Requester::Collector(id), time_for(head.bytes()));
                     }
                 }
                 None => {}
             }
         }
-        if !self.condemned.is_empty() {
-            let all = Vec::from_iter(self.condemned.iter().map(|(id, _)| *id));
-            let delete = Delete(std::mem::take(&mut self.condemned));
+        if !self.to_delete.is_empty() {
+            let all = Vec::from_iter(self.to_delete.iter().map(|(id, _)| *id));
+            let delete = Delete(std::mem::take(&mut self.to_delete));
             env.cx.call(delete, env.cx.now() + time_for(0), |kept| Signal::NotDeleted(kept.unwrap_or(all)));
         }
+    }
+}
+
+/// A node that runs but does not answer may have downloads. It delays deletions for at most this time.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// Encodes the body of a question or of an answer.
+pub(super) fn encode_pushes(pushes: &BTreeSet<PushId>) -> Bytes {
+    encoded(pushes).into()
+}
+
+/// Nodes of 0.3.0 answer without a body, which names no push.
+pub(super) fn decode_pushes(body: &[u8]) -> BTreeSet<PushId> {
+    whole(body).unwrap_or_default()
+}
+
+/// Asks all nodes which pushes their running downloads still need. One such question is open at a time.
+///
+/// A download may take hours, and its file may be replaced, deleted or moved meanwhile. The catalog does not know about
+/// downloads, because each would cost a log entry. Only the node that sends a file knows what is left of it.
+#[derive(Default)]
+struct Readers {
+    round: u64,
+    asked: BTreeSet<PushId>,
+    needed: BTreeSet<PushId>,
+    awaited: BTreeSet<NodeId>,
+    silent_since: BTreeMap<NodeId, Time>,
+}
+
+impl Readers {
+    fn ask(&mut self, pushes: BTreeSet<PushId>, env: &mut Env<'_, '_, impl Host>) {
+        let (now, body) = (env.now(), encode_pushes(&pushes));
+        (self.round, self.asked, self.needed) = (self.round + 1, pushes, BTreeSet::new());
+        let nodes = env.shared.topology.overview().nodes.iter().map(|it| it.node);
+        for node in Vec::from_iter(nodes.filter(|node| env.status(*node) != NodeStatus::Dead)) {
+            if self.silent_since.get(&node).is_none_or(|since| now.since(*since) < SILENCE_MAX) {
+                self.awaited.insert(node);
+            }
+            let question = (Request::readers(env.cx.me()), body.clone());
+            env.shared.chunk_client.ask(node, question, Requester::Readers(self.round), now + HAS_TIMEOUT, env.cx);
+        }
+    }
+
+    fn on_answer(&mut self, round: u64, node: NodeId, heard: NodeAnswer, now: Time) {
+        match heard {
+            Some(_) => _ = self.silent_since.remove(&node),
+            None => _ = self.silent_since.entry(node).or_insert(now),
+        }
+        if round == self.round && self.awaited.remove(&node) {
+            match heard {
+                Some(answer) => self.needed.extend(answer.map(|(_, body)| decode_pushes(&body)).unwrap_or_default()),
+                None => self.needed.clone_from(&self.asked),
+            }
+        }
+    }
+
+    /// Returns those pushes of the last question that a download may need, once all nodes have answered.
+    fn needed(&self) -> Option<&BTreeSet<PushId>> {
+        self.awaited.is_empty().then_some(&self.needed)
     }
 }

@@ -1,31 +1,29 @@
 //! The component: passes each input to its machine. Only `flush` knows the order of the machines.
 
-use super::audits::Audits;
-use super::caller::{self, Caller, Execute, Form, RingCallError, Talk};
+use super::acting_leader::ActingLeader;
+use super::audits::{Audits, CopyCounts};
+use super::collector;
 use super::collector::Collector;
 use super::config::Config;
 use super::connections::Output;
-use super::copy_counts::CopyCounts;
+use super::connections::{self, Caller, Execute, Form, RingCallError, Talk};
 use super::default_copies::DefaultCopies;
-use super::deputy::Deputy;
-use super::disk_watch::DiskWatch;
+use super::disk_health::{DiskWatch, Scrubber};
 use super::env::{Env, Shared, TIMEOUT, time_for, unavailable};
 use super::fetches::{Fetches, Reason};
-use super::file_commands::FileCommands;
-use super::json_commands::JsonCommands;
+use super::file_commands::{FileCommands, JsonCommands};
 use super::keys::Keys;
+use super::membership_sync::MembershipSync;
 use super::memory::MEMORY_BYTES_MAX;
 use super::message::{Message, Request};
 use super::moves::Moves;
 use super::node_commands::{self, NodeCommands};
-use super::pulls::Pulls;
+use super::pulls::{Pulls, ReadFormat};
 use super::pushes::Pushes;
-use super::readers;
 use super::reconciler::Reconciler;
-use super::scrubber::Scrubber;
-use super::signal::{Asker, ClientId, Decided, Delivery, Failure, Found, Host, Signal, Source, Timer, Touched};
-use super::steward::Steward;
-use super::view::RingView;
+use super::signal::{
+    ClientId, Delivery, Failure, Host, ProposalResult, QueryResult, Requester, Signal, Source, Timer, Touched,
+};
 use crate::base::error::{CallError, Fault};
 use crate::base::event::{AnyEvent, EventType};
 use crate::base::id::{Incarnation, NodeId};
@@ -40,7 +38,7 @@ use crate::protocol::replicated_log::{
     Consistency, FENCED, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadDate, ReadStatus, ReplicaDisabled,
     RunsAlone,
 };
-use crate::service::ring::catalog::{Answer, BYTES_MAX, NodeState, OtherBytes, Query, USUAL_BUDGET};
+use crate::service::ring::catalog::{Answer, BYTES_MAX, DEFAULT_BYTES_MAX, NodeState, OtherBytes, Query};
 use crate::service::ring::chunk_store::{self, Ask, Damage, Response, StoreCallError, StoreError};
 use crate::service::ring::old_data::conversion::Conversion;
 use crate::service::ring::text::json::{JsonRequest, LabelledPush};
@@ -56,17 +54,17 @@ pub const NAME: &str = "ring";
 /// Interval between deadline checks.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The totals of the catalog are read after so many ticks.
+/// The totals of the catalog are read after this many ticks.
 const OVERVIEW_TICKS: u64 = 5;
 
 /// Maximum number of other members' requests that the local store has not answered. Further requests are refused.
 const SERVED_MAX: usize = 8192;
 
 /// How long a starting node waits for all ring members. After that, more than half of them are enough.
-const SOON: Duration = Duration::from_secs(3);
+const WAIT_FOR_ALL: Duration = Duration::from_secs(3);
 
 /// Time after which a starting node serves requests, regardless of how many members it sees.
-const EARLY: Duration = Duration::from_secs(6);
+const WAIT_FOR_MOST: Duration = Duration::from_secs(6);
 
 /// The component that serves the ring's clients on one node. See [the module](super).
 pub struct RingMember {
@@ -90,10 +88,10 @@ struct Machines {
     scrubber: Scrubber,
     disk_watch: DiskWatch,
     moves: Moves,
-    steward: Steward,
+    membership_sync: MembershipSync,
     conversion: Conversion,
     default_copies: DefaultCopies,
-    deputy: Deputy,
+    acting_leader: ActingLeader,
     /// Requests that wait until this node knows the ring, each with the end of its wait.
     early: Vec<(ClientId, RingRequest, Time)>,
     started: Time,
@@ -105,14 +103,14 @@ struct Machines {
     /// This node has applied its own removal from the log.
     is_removed: bool,
     is_fenced: bool,
-    /// The last time without missing copies, and the number of repaired and moved copies then.
+    /// The last time at which no copy was missing, and the count of repaired and moved copies at that time.
     last_whole: (Time, u64),
     /// See [`MemberStatus::has_caught_up`].
     has_caught_up: bool,
 }
 
 type Cx<'a, 'b> = &'a mut Context<'b, RingMember>;
-type Own<'e, 'a, 'b> = &'e mut Env<'a, 'b, RingMember>;
+type MemberEnv<'e, 'a, 'b> = &'e mut Env<'a, 'b, RingMember>;
 
 impl Host for RingMember {}
 
@@ -122,7 +120,8 @@ impl RingMember {
         RingMember { shared: Shared { config, ..Shared::default() }, machines: Machines::default() }
     }
 
-    /// Returns whether files pause for an upgrade. They are not in the catalog yet, so the ring has given this node none.
+    /// Returns whether the conversion from the old format is blocked. The catalog then has no files yet, so this node
+    /// lacks no copy.
     fn is_unconverted(&self) -> bool {
         !self.shared.topology.overview().is_open && self.machines.conversion.obstacle().is_some()
     }
@@ -131,48 +130,49 @@ impl RingMember {
 impl Machines {
     // --- clients ---
 
-    fn admitted(&mut self, id: ClientId, request: RingRequest, env: Own<'_, '_, '_>) {
+    fn admitted(&mut self, id: ClientId, request: RingRequest, env: MemberEnv<'_, '_, '_>) {
         if let RingRequest::Drain(_) | RingRequest::Forget(_) = request {
-            let key = env.it.clients.key(id);
+            let key = env.shared.clients.key(id);
             let who = key.map_or("a client with all rights".into(), |key| format!("the key {}", key.name()));
             log::warn!(target: "nodewright::ring", "{who} asks for {request}");
         }
-        self.request(id, request, env.now() + EARLY, env);
+        self.request(id, request, env.now() + WAIT_FOR_MOST, env);
     }
 
-    fn release_keyed(&mut self, env: Own<'_, '_, '_>) {
+    fn release_keyed(&mut self, env: MemberEnv<'_, '_, '_>) {
         self.keys.release(env).into_iter().for_each(|(id, request)| self.admitted(id, request, env));
     }
 
-    fn request(&mut self, id: ClientId, request: RingRequest, until: Time, env: Own<'_, '_, '_>) {
-        let topology = &env.it.topology;
+    fn request(&mut self, id: ClientId, request: RingRequest, until: Time, env: MemberEnv<'_, '_, '_>) {
+        let topology = &env.shared.topology;
         let (is_open, needs_ring) = (
-            topology.overview().is_open && !env.it.config.takes_default_copies,
+            topology.overview().is_open && !env.shared.config.takes_default_copies,
             !matches!(request, RingRequest::Ping | RingRequest::Cluster | RingRequest::Status),
         );
-        // After a restart, a replica may not know of its removal: it only finds no leader.
+        // After a restart, a removed replica may not know of its removal from the log. It only finds no leader.
         if self.is_removed
-            || !self.deputy.knows_leader() && topology.get(env.me()).is_some_and(|it| it.state == NodeState::Left)
+            || !self.acting_leader.knows_leader()
+                && topology.get(env.me()).is_some_and(|it| it.state == NodeState::Left)
         {
-            return env.it.clients.answer(id, removed());
+            return env.shared.clients.answer(id, removed());
         }
         if self.is_fenced {
-            return env.it.clients.answer(id, fenced());
+            return env.shared.clients.answer(id, fenced());
         }
         // If all members are up, the conversion ends within moments of the start, and the request waits for that.
-        let obstacle = self.conversion.obstacle().filter(|_| env.now().since(self.started) >= SOON);
+        let obstacle = self.conversion.obstacle().filter(|_| env.now().since(self.started) >= WAIT_FOR_ALL);
         if let (true, false, Some(why)) = (needs_ring, is_open, obstacle) {
             let text = format!("files pause until the ring is converted (nothing was done): {why}");
-            return env.it.clients.answer(id, unavailable(&text));
+            return env.shared.clients.answer(id, unavailable(&text));
         }
         if needs_ring && env.now() < until && !(is_open && self.sees_enough_members(env)) {
             return self.early.push((id, request, until));
         }
         if let Some(reply) = node_commands::describe(&request, env) {
-            return env.it.clients.answer(id, reply);
+            return env.shared.clients.answer(id, reply);
         }
         match request {
-            _ if !is_open => env.it.clients.answer(id, unavailable("no quorum: nothing was done")),
+            _ if !is_open => env.shared.clients.answer(id, unavailable("no quorum: nothing was done")),
             RingRequest::Push { size, name } => {
                 self.pushes.begin(id, LabelledPush::of_file(name, Some(size), None), env)
             }
@@ -188,21 +188,21 @@ impl Machines {
             }
             RingRequest::Json(JsonRequest::CompleteUpload(end)) => self.pulls.assemble(id, *end, env),
             RingRequest::Json(JsonRequest::Read { name, offset, length }) => {
-                self.pulls.begin(id, name, RingView::Described(offset, length), env)
+                self.pulls.begin(id, name, ReadFormat::Described(offset, length), env)
             }
             RingRequest::Json(JsonRequest::ReadExtent { name, push, offset, length }) => {
-                self.pulls.begin(id, name, RingView::Extent(push, offset, length), env)
+                self.pulls.begin(id, name, ReadFormat::Extent(push, offset, length), env)
             }
             RingRequest::Json(request) => self.json_commands.begin(id, request, env),
-            RingRequest::Pull(name) => self.pulls.begin(id, name, RingView::Whole, env),
+            RingRequest::Pull(name) => self.pulls.begin(id, name, ReadFormat::Whole, env),
             RingRequest::Get { offset, length, name } => {
-                self.pulls.begin(id, name, RingView::Range(offset, length), env)
+                self.pulls.begin(id, name, ReadFormat::Range(offset, length), env)
             }
             RingRequest::GetChunk(chunk) | RingRequest::GetBackupChunk(chunk) => {
-                self.pulls.begin(id, chunk.name.clone(), RingView::Chunk(chunk), env);
+                self.pulls.begin(id, chunk.name.clone(), ReadFormat::Chunk(chunk), env);
             }
             RingRequest::GetChunkForBackup(chunk) => {
-                self.pulls.begin(id, chunk.name.clone(), RingView::CountedChunk(chunk), env)
+                self.pulls.begin(id, chunk.name.clone(), ReadFormat::CountedChunk(chunk), env)
             }
             RingRequest::List
             | RingRequest::ListPage(_)
@@ -224,32 +224,32 @@ impl Machines {
         }
     }
 
-    /// Returns whether this node is in the ring and sees all members, or most of them after [`SOON`]. Requests wait for
+    /// Returns whether this node is in the ring and sees all members, or most of them after [`WAIT_FOR_ALL`]. Requests wait for
     /// this, so that new files are placed on their final nodes.
-    fn sees_enough_members(&self, env: Own<'_, '_, '_>) -> bool {
+    fn sees_enough_members(&self, env: MemberEnv<'_, '_, '_>) -> bool {
         let age = env.now().since(self.started);
-        age >= EARLY || {
-            let ring = env.it.topology.ring();
-            let there = ring.iter().filter(|node| env.takes(**node)).count();
-            let most = there > ring.len() / 2 && there >= ring.len().min(env.it.config.copies.into());
-            let all = env.it.topology.overview().nodes.len() >= env.it.configured_voters && there == ring.len();
-            ring.contains(&env.me()) && if age < SOON { all } else { most }
+        age >= WAIT_FOR_MOST || {
+            let ring = env.shared.topology.ring();
+            let there = ring.iter().filter(|node| env.accepts_chunks(**node)).count();
+            let most = there > ring.len() / 2 && there >= ring.len().min(env.shared.config.copies.into());
+            let all = env.shared.topology.overview().nodes.len() >= env.shared.configured_voters && there == ring.len();
+            ring.contains(&env.me()) && if age < WAIT_FOR_ALL { all } else { most }
         }
     }
 
     /// Takes the next input that one machine has left for another. Returns false if there is none.
-    fn step(&mut self, env: Own<'_, '_, '_>) -> bool {
-        if let Some(delivery) = env.it.nodes.next_delivery() {
-            self.heard(delivery, env);
-        } else if let Some((source, request, bytes)) = env.it.nodes.next_own() {
+    fn step(&mut self, env: MemberEnv<'_, '_, '_>) -> bool {
+        if let Some(delivery) = env.shared.chunk_client.next_delivery() {
+            self.on_answer(delivery, env);
+        } else if let Some((source, request, bytes)) = env.shared.chunk_client.next_own() {
             self.serve(source, request, bytes, env);
-        } else if let Some(id) = env.it.clients.next_woken().or_else(|| env.it.memory.next_admitted()) {
+        } else if let Some(id) = env.shared.clients.next_woken().or_else(|| env.shared.memory.next_admitted()) {
             self.pushes.advance(id, env);
             self.pulls.advance(id, env);
             self.file_commands.advance(id, env);
             self.audits.advance(id, env);
-        } else if let Some((id, request)) = env.it.clients.next_request(&env.it.config.access) {
-            if let Some(request) = self.keys.screen(id, request, env.now(), env) {
+        } else if let Some((id, request)) = env.shared.clients.next_request(&env.shared.config.access) {
+            if let Some(request) = self.keys.authorize(id, request, env.now(), env) {
                 self.admitted(id, request, env);
             }
         } else {
@@ -260,30 +260,31 @@ impl Machines {
 
     // --- other members ---
 
-    fn receive(&mut self, from: Incarnation, message: Message, bytes: Bytes, env: Own<'_, '_, '_>) {
+    fn receive(&mut self, from: Incarnation, message: Message, bytes: Bytes, env: MemberEnv<'_, '_, '_>) {
         match message {
             _ if env.cx.members().current(from).is_none_or(|peer| peer.role == PeerRole::Client) => {}
             Message::Ask(number, request) => self.serve((Some(from), number), request, bytes, env),
             Message::Answer(number, result) => {
-                env.it.nodes.answered((Some(from), number), Some(result.map(|it| (it, bytes))), env.cx.now())
+                env.shared.chunk_client.answered((Some(from), number), Some(result.map(|it| (it, bytes))), env.cx.now())
             }
             Message::FirstAsk(_) | Message::FirstAnswer(..) => {}
         }
     }
 
-    fn serve(&mut self, source: Source, request: Request, bytes: Bytes, env: Own<'_, '_, '_>) {
-        // The folder of a fenced node will be moved aside. Only this refusal makes each version choose another node.
+    fn serve(&mut self, source: Source, request: Request, bytes: Bytes, env: MemberEnv<'_, '_, '_>) {
+        // The data directory of a fenced node will be moved aside, so it must take no copies. `Full` is the one refusal
+        // after which nodes of every version choose another holder.
         if self.is_fenced && request.adds_copy() {
-            return env.it.nodes.answer(source, Some(Err(StoreError::Full)), env.cx);
+            return env.shared.chunk_client.answer(source, Some(Err(StoreError::Full)), env.cx);
         }
         let is_done = match request {
             _ if request.is_completeness() => match self.reconciler.obstacle(&self.fetches) {
-                Some(why) => return env.it.nodes.answer(source, Some(Err(why)), env.cx),
-                None => self.reconciler.is_complete(&self.fetches) && self.disk_watch.is_sound(),
+                Some(why) => return env.shared.chunk_client.answer(source, Some(Err(why)), env.cx),
+                None => self.reconciler.is_complete(&self.fetches) && self.disk_watch.is_healthy(),
             },
             _ if request.is_readers() => {
-                let needed = readers::encode(&self.pulls.needed(&readers::decode(&bytes)));
-                return env.it.nodes.answer(source, Some(Ok((Response::Done, needed))), env.cx);
+                let needed = collector::encode_pushes(&self.pulls.needed(&collector::decode_pushes(&bytes)));
+                return env.shared.chunk_client.answer(source, Some(Ok((Response::Done, needed))), env.cx);
             }
             Request::Fetch(fetch) => return self.fetches.add(fetch, Reason::Move(source), env),
             Request::Store(request) if self.served < SERVED_MAX => {
@@ -324,7 +325,7 @@ impl Machines {
                 true
             }
         };
-        env.it.nodes.answer(
+        env.shared.chunk_client.answer(
             source,
             Some(is_done.then_some((Response::Done, Bytes::new())).ok_or(StoreError::Busy)),
             env.cx,
@@ -333,94 +334,98 @@ impl Machines {
 
     // --- answers ---
 
-    fn heard(&mut self, Delivery { asker, node, heard }: Delivery, env: Own<'_, '_, '_>) {
+    fn on_answer(&mut self, Delivery { requester, node, heard }: Delivery, env: MemberEnv<'_, '_, '_>) {
         let is_done = matches!(heard, Some(Ok(_)));
-        if heard.is_none() && !matches!(asker, Asker::Nobody | Asker::Readers(_)) {
-            env.it.topology.doubt(node, env.cx.now());
+        if heard.is_none() && !matches!(requester, Requester::Nobody | Requester::Readers(_)) {
+            env.shared.topology.mark_unresponsive(node, env.cx.now());
         }
-        match asker {
-            Asker::Push(id, number, end) => self.pushes.heard((id, number, end), node, heard, env),
-            Asker::Pull(id, Some(asked)) => self.pulls.heard(id, (asked, node, heard), env),
-            Asker::Audit(id, number) if self.copy_counts.is_counting(id) => {
-                self.copy_counts.heard(id, number, &heard, env)
+        match requester {
+            Requester::Push(id, number, end) => self.pushes.on_answer((id, number, end), node, heard, env),
+            Requester::Pull(id, Some(asked)) => self.pulls.on_answer(id, (asked, node, heard), env),
+            Requester::Audit(id, number) if self.copy_counts.is_counting(id) => {
+                self.copy_counts.on_answer(id, number, &heard, env)
             }
-            Asker::Audit(id, number) => self.audits.heard(id, number, heard, env),
-            Asker::NodeCommand(id) => self.node_commands.heard(id, node, &heard, env),
-            Asker::Fetch(number, asked) => self.fetches.heard(number, asked, node, heard, env),
-            Asker::Collector(id) => self.collector.heard(id, is_done),
-            Asker::Readers(round) => self.collector.readers_heard(round, node, heard, env.now()),
-            Asker::Move(round, at) => {
+            Requester::Audit(id, number) => self.audits.on_answer(id, number, heard, env),
+            Requester::NodeCommand(id) => self.node_commands.on_answer(id, node, &heard, env),
+            Requester::Fetch(number, asked) => self.fetches.on_answer(number, asked, node, heard, env),
+            Requester::Collector(id) => self.collector.on_answer(id, is_done),
+            Requester::Readers(round) => self.collector.on_readers_answer(round, node, heard, env.now()),
+            Requester::Move(round, at) => {
                 if let Some(Err(StoreError::Full)) = heard {
-                    env.it.topology.is_full(node, env.cx.now());
+                    env.shared.topology.mark_full(node, env.cx.now());
                 }
-                self.moves.heard((round, at), node, &heard, env);
+                self.moves.on_answer((round, at), node, &heard, env);
             }
             _ => {}
         }
     }
 
-    fn decided(&mut self, asker: Asker, decided: Decided, env: Own<'_, '_, '_>) {
+    fn on_outcome(&mut self, requester: Requester, decided: ProposalResult, env: MemberEnv<'_, '_, '_>) {
         if let Ok((_, index)) = &decided {
-            env.it.seen = env.it.seen.max(*index);
+            env.shared.seen = env.shared.seen.max(*index);
         }
-        match asker {
-            Asker::Push(id, number, _) => self.pushes.decided(id, number, decided, env),
-            Asker::Entry(first) => self.pushes.registered(first, &decided, env),
-            Asker::Settlement => self.pushes.settled(&decided),
-            Asker::FileCommand(id) => self.file_commands.decided(id, decided, env),
-            Asker::NewUpload(id, number) => self.pushes.upload_decided((id, number), decided, env),
-            Asker::Audit(id, _) => self.audits.decided(id, decided, env),
-            Asker::NodeCommand(id) => self.node_commands.decided(id, &decided, env),
-            Asker::Move(round, _) => self.moves.decided(round, decided, env),
-            Asker::Steward => Steward::decided(env),
-            Asker::Clock => {
-                self.steward.passed(&decided);
-                env.query(Query::Overview, Consistency::Stale, Asker::Nobody);
+        match requester {
+            Requester::Push(id, number, _) => self.pushes.on_outcome(id, number, decided, env),
+            Requester::Registration(first) => self.pushes.registered(first, &decided, env),
+            Requester::Settlement => self.pushes.settled(&decided),
+            Requester::FileCommand(id) => self.file_commands.on_outcome(id, decided, env),
+            Requester::NewUpload(id, number) => self.pushes.on_upload_outcome((id, number), decided, env),
+            Requester::Audit(id, _) => self.audits.on_outcome(id, decided, env),
+            Requester::NodeCommand(id) => self.node_commands.on_outcome(id, &decided, env),
+            Requester::Move(round, _) => self.moves.on_outcome(round, decided, env),
+            Requester::MembershipSync => MembershipSync::on_outcome(env),
+            Requester::Clock => {
+                self.membership_sync.passed(&decided);
+                env.query(Query::Overview, Consistency::Stale, Requester::Nobody);
             }
-            Asker::Conversion => self.conversion.decided(&decided, env),
+            Requester::Conversion => self.conversion.on_outcome(&decided, env),
             _ => {}
         }
     }
 
-    fn found(&mut self, asker: Asker, found: Found, env: Own<'_, '_, '_>) {
-        found.iter().for_each(|(_, applied)| env.it.seen = env.it.seen.max(*applied));
+    fn on_query_result(&mut self, requester: Requester, found: QueryResult, env: MemberEnv<'_, '_, '_>) {
+        found.iter().for_each(|(_, applied)| env.shared.seen = env.shared.seen.max(*applied));
         if let Some((Answer::Overview(overview), applied)) = &found {
-            env.it.topology.update(overview, *applied);
+            env.shared.topology.update(overview, *applied);
             self.default_copies.advance(env);
         }
-        match asker {
-            Asker::Push(id, ..) => self.pushes.found(id, found, env),
-            Asker::Pull(id, _) => self.pulls.found(id, found, env),
-            Asker::FileCommand(id) => self.file_commands.found(id, found, env),
-            Asker::JsonCommand(id) => self.json_commands.found(id, found, env),
-            Asker::Audit(id, _) if self.copy_counts.is_counting(id) => self.copy_counts.found(id, found, env),
-            Asker::Audit(id, _) => self.audits.found(id, found, env),
-            Asker::NodeCommand(id) => self.node_commands.found(id, &found, env),
-            Asker::Watch => self.reconciler.watched(found, env),
-            Asker::Reconciler => self.reconciler.found(found, &mut self.fetches, &mut self.collector, env),
-            Asker::Move(round, _) => self.moves.found(round, found, env),
-            Asker::Steward => self.steward.found(),
-            Asker::Conversion => self.conversion.found(found.is_some(), env.now()),
-            Asker::Overview => self.is_reading_overview = false,
+        match requester {
+            Requester::Push(id, ..) => self.pushes.on_query_result(id, found, env),
+            Requester::Pull(id, _) => self.pulls.on_query_result(id, found, env),
+            Requester::FileCommand(id) => self.file_commands.on_query_result(id, found, env),
+            Requester::JsonCommand(id) => self.json_commands.on_query_result(id, found, env),
+            Requester::Audit(id, _) if self.copy_counts.is_counting(id) => {
+                self.copy_counts.on_query_result(id, found, env)
+            }
+            Requester::Audit(id, _) => self.audits.on_query_result(id, found, env),
+            Requester::NodeCommand(id) => self.node_commands.on_query_result(id, &found, env),
+            Requester::Watch => self.reconciler.watched(found, env),
+            Requester::Reconciler => {
+                self.reconciler.on_query_result(found, &mut self.fetches, &mut self.collector, env)
+            }
+            Requester::Move(round, _) => self.moves.on_query_result(round, found, env),
+            Requester::MembershipSync => self.membership_sync.on_query_result(),
+            Requester::Conversion => self.conversion.on_query_result(found.is_some(), env.now()),
+            Requester::Overview => self.is_reading_overview = false,
             _ => {}
         }
     }
 
-    fn signal(&mut self, signal: Signal, env: Own<'_, '_, '_>) {
+    fn signal(&mut self, signal: Signal, env: MemberEnv<'_, '_, '_>) {
         let now = env.now();
         match signal {
             Signal::Timer(Timer::Tick) => self.tick(env),
             Signal::Timer(Timer::Watch) => self.reconciler.watch(env),
-            Signal::Decided(asker, decided) => self.decided(asker, decided, env),
-            Signal::Overtaken(asker, attempt, seen) => {
-                match asker.client().is_some_and(|id| env.it.clients.is_open(id)) {
-                    true => env.attempt(attempt.next(seen), asker),
-                    false => self.decided(asker, Err(Failure::NotDone), env),
+            Signal::Decided(requester, decided) => self.on_outcome(requester, decided, env),
+            Signal::Overtaken(requester, attempt, seen) => {
+                match requester.client().is_some_and(|id| env.shared.clients.is_open(id)) {
+                    true => env.attempt(attempt.next(seen), requester),
+                    false => self.on_outcome(requester, Err(Failure::NotDone), env),
                 }
             }
             // A leader may be elected within the time that is left.
             Signal::Found(open, deadline, None) if deadline <= now && now < open.until => env.repeat(open),
-            Signal::Found(open, _, found) => self.found(open.asker, found, env),
+            Signal::Found(open, _, found) => self.on_query_result(open.requester, found, env),
             Signal::Served(source, touched, heard) => {
                 self.served -= 1;
                 self.refused += u64::from(matches!(heard, Some(Err(StoreError::Busy))));
@@ -429,25 +434,25 @@ impl Machines {
                     Some(Touched::ByRepair(push)) => self.reconciler.check(Some(push), now),
                     None => {}
                 }
-                env.it.nodes.answer(source, heard, env.cx);
+                env.shared.chunk_client.answer(source, heard, env.cx);
             }
             Signal::AccessKeys(began, keys) => {
                 self.keys.was_read(began, keys);
                 self.release_keyed(env);
             }
-            // A late answer would make a right clock look wrong.
+            // Ignore a late answer: its delay would make a correct clock look wrong.
             Signal::Date(asked, date) if now.since(asked) <= TICK => {
-                env.it.date = date.map(|it| (now, it)).or(env.it.date)
+                env.shared.date = date.map(|it| (now, it)).or(env.shared.date)
             }
             Signal::Date(..) => {}
-            Signal::LogStatus(status) => env.it.log = status.map_or(0, |status| status.group).max(env.it.log),
+            Signal::LogStatus(status) => env.shared.log = status.map_or(0, |status| status.group).max(env.shared.log),
             Signal::Vote(id, reply) => self.node_commands.end(id, reply, env),
             Signal::Label(id, label) => self.audits.label(id, label, env),
             Signal::Surveyed(held) => self.reconciler.surveyed(held, env),
             Signal::NotDeleted(ids) => self.collector.not_deleted(ids),
             Signal::Unscrubbed(held) => held.into_iter().for_each(|held| self.scrubber.listed(&held, env)),
-            Signal::Damage(found) => self.disk_watch.heard(found, &mut self.reconciler, now),
-            Signal::RunsAlone(is_alone) => env.it.expects_founders &= !is_alone,
+            Signal::Damage(found) => self.disk_watch.on_answer(found, &mut self.reconciler, now),
+            Signal::RunsAlone(is_alone) => env.shared.expects_initial_voters &= !is_alone,
             Signal::Level(status) => self.conversion.level(status, env),
             Signal::CopiesDecided(is_stored) => self.conversion.copies_decided(is_stored, now),
             Signal::DefaultCopies(entries) => self.default_copies.read(entries, env),
@@ -455,62 +460,62 @@ impl Machines {
         }
     }
 
-    fn event(&mut self, event: &AnyEvent, env: Own<'_, '_, '_>) {
+    fn event(&mut self, event: &AnyEvent, env: MemberEnv<'_, '_, '_>) {
         if let Some(Suspicion { incarnation, suspected, .. }) = event.get() {
-            env.it.topology.suspect(incarnation.node, suspected.then_some(env.cx.now()));
+            env.shared.topology.suspect(incarnation.node, suspected.then_some(env.cx.now()));
         } else if let Some(leader) = event.get::<LogLeader>() {
-            self.deputy.follow(leader.node, env.now());
-            env.it.leads = leader.node == Some(env.me());
+            self.acting_leader.follow(leader.node, env.now());
+            env.shared.leads = leader.node == Some(env.me());
         } else if let Some(voters) = event.get::<VoterSet>() {
-            self.steward.follow_voters(voters.seats.iter().map(|seat| seat.node));
+            self.membership_sync.follow_voters(voters.seats.iter().map(|seat| seat.node));
         } else if let Some(members) = event.get::<LogMembers>() {
-            self.steward.follow(members);
+            self.membership_sync.follow(members);
         } else if let Some(zones) = event.get::<Zones>() {
-            env.it.zones = zones.clone();
+            env.shared.zones = zones.clone();
             self.moves.repair_again();
         } else if let Some(MembersOverdue(nodes)) = event.get() {
-            self.steward.overdue(nodes, env);
+            self.membership_sync.overdue(nodes, env);
         } else if event.get::<ReplicaDisabled>().is_some_and(|disabled| disabled.why == REMOVED) {
-            (self.is_removed, env.it.leads) = (true, false);
+            (self.is_removed, env.shared.leads) = (true, false);
             self.node_commands.was_removed(env);
         } else if let Some(disabled) = event.get::<ReplicaDisabled>() {
             self.is_fenced = disabled.why.starts_with(FENCED);
         }
     }
 
-    fn tick(&mut self, env: Own<'_, '_, '_>) {
+    fn tick(&mut self, env: MemberEnv<'_, '_, '_>) {
         let now = env.now();
         env.cx.set_timer(Timer::Tick, TICK);
-        if let Some(address) = env.it.config.address.get() {
-            env.it.address.clone_from(address);
+        if let Some(address) = env.shared.config.address.get() {
+            env.shared.address.clone_from(address);
         }
-        if env.it.log == 0 {
+        if env.shared.log == 0 {
             env.cx.call(ReadStatus, now + TIMEOUT, Signal::LogStatus);
         }
         let is_due = self.ticks.is_multiple_of(OVERVIEW_TICKS) || !self.reconciler.is_current();
         if is_due && !std::mem::replace(&mut self.is_reading_overview, true) {
-            env.query(Query::Overview, Consistency::Stale, Asker::Overview);
+            env.query(Query::Overview, Consistency::Stale, Requester::Overview);
         }
         if self.ticks.is_multiple_of(OVERVIEW_TICKS) {
             self.disk_watch.ask(self.reconciler.is_complete(&self.fetches), env);
         }
-        if self.ticks.is_multiple_of(OVERVIEW_TICKS) || env.it.date.is_none() {
+        if self.ticks.is_multiple_of(OVERVIEW_TICKS) || env.shared.date.is_none() {
             env.cx.call(ReadDate, now + TICK, move |date| Signal::Date(now, date.ok()));
         }
-        // The other voters may have no ring, and then never enter it.
-        if env.it.expects_founders && env.it.topology.overview().nodes.len() == 1 {
+        // Do not wait for the other initial voters if they run no ring, because they will never enter it.
+        if env.shared.expects_initial_voters && env.shared.topology.overview().nodes.len() == 1 {
             env.cx.call(RunsAlone(BYTES_MAX), now + TICK, |alone| Signal::RunsAlone(alone == Ok(true)));
         }
         self.ticks += 1;
-        env.it.leads = !self.is_removed && self.deputy.leads(self.conversion.obstacle().is_some(), env);
-        env.it.nodes.set_nodes(env.it.topology.present().count());
-        env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
-        env.it.clients.tick();
+        env.shared.leads = !self.is_removed && self.acting_leader.leads(self.conversion.obstacle().is_some(), env);
+        env.shared.chunk_client.set_nodes(env.shared.topology.present().count());
+        env.shared.chunk_client.expire(now, |node| env.shared.topology.is_suspected(node));
+        env.shared.clients.tick();
         self.default_copies.advance(env);
         self.keys.tick(env);
         self.release_keyed(env);
         for (id, request, until) in std::mem::take(&mut self.early) {
-            if env.it.clients.is_open(id) {
+            if env.shared.clients.is_open(id) {
                 self.request(id, request, until, env);
             }
         }
@@ -522,9 +527,9 @@ impl Machines {
         self.fetches.tick(env);
         if self.reconciler.is_current() {
             self.scrubber.tick(env);
-            self.steward.advance(env);
+            self.membership_sync.advance(env);
         }
-        if self.missing(env.it) == 0 {
+        if self.missing(env.shared) == 0 {
             self.last_whole = (now, self.repaired());
         }
     }
@@ -542,17 +547,17 @@ impl Machines {
         self.fetches.fetched() + self.moves.moved()
     }
 
-    fn flush(&mut self, env: Own<'_, '_, '_>) {
+    fn flush(&mut self, env: MemberEnv<'_, '_, '_>) {
         loop {
             while self.step(env) {}
             self.fetches.take_ended().into_iter().for_each(|(id, end)| self.reconciler.fetched(id, end, env.now()));
-            self.collector.take_spared().into_iter().for_each(|id| self.reconciler.check_later(id.push, env.now()));
+            self.collector.take_kept().into_iter().for_each(|id| self.reconciler.check_later(id.push, env.now()));
             self.conversion.advance(env);
             self.reconciler.advance(&self.fetches, env);
             self.fetches.start(env);
             self.collector.advance(env);
-            for (push, lacks_holder) in self.reconciler.take_short_extents() {
-                self.moves.saw_short_extent(push, lacks_holder);
+            for (push, lacks_holder) in self.reconciler.take_under_replicated() {
+                self.moves.saw_under_replicated(push, lacks_holder);
             }
             if self.reconciler.is_current() {
                 self.moves.advance(env);
@@ -562,12 +567,12 @@ impl Machines {
             }
         }
         self.has_caught_up = self.has_caught_up || self.reconciler.lacks_only_lost_chunks(&self.fetches);
-        env.it.nodes.send(env.cx);
-        for output in env.it.clients.take_outputs() {
+        env.shared.chunk_client.send(env.cx);
+        for output in env.shared.clients.take_outputs() {
             match output {
                 Output::Stream(id, op) => env.cx.stream(id, op),
                 Output::Call(Form::Typed(reply), ending) => reply.send(ending, env.cx),
-                Output::Call(Form::Text(reply), ending) => reply.send(ending.map(caller::text), env.cx),
+                Output::Call(Form::Text(reply), ending) => reply.send(ending.map(connections::text), env.cx),
             }
         }
     }
@@ -598,32 +603,32 @@ impl NetComponent for RingMember {
                         returns the pushed bytes, or the connection is reset; writes need a majority, and so do \
                         reads unless the client accepts older content",
             // The index of the chunk store is about as large as the catalog.
-            memory_ceiling: Some(|_| MEMORY_BYTES_MAX + 2 * USUAL_BUDGET),
+            memory_ceiling: Some(|_| MEMORY_BYTES_MAX + 2 * DEFAULT_BYTES_MAX),
             ..Manifest::new(NAME)
         }
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: Cx<'_, '_>) -> Result<(), Fault> {
         self.shared.clients.set_time(cx.now());
-        let (machines, env) = (&mut self.machines, &mut Env { it: &mut self.shared, cx });
+        let (machines, env) = (&mut self.machines, &mut Env { shared: &mut self.shared, cx });
         match input {
             Input::Started(start) => {
-                (env.it.address, machines.started) = (start.name.to_string(), env.now());
-                env.it.configured_voters = start.voters;
-                env.it.expects_founders = start.voters > 1;
+                (env.shared.address, machines.started) = (start.name.to_string(), env.now());
+                env.shared.configured_voters = start.voters;
+                env.shared.expects_initial_voters = start.voters > 1;
                 env.cx.set_timer(Timer::Tick, Duration::ZERO);
             }
             Input::Message { from, head, body } => machines.receive(from, head, body, env),
             Input::Peer(PeerChange::Known { incarnation, .. }) => {
-                env.it.topology.suspect(incarnation.node, None);
+                env.shared.topology.suspect(incarnation.node, None);
                 if !incarnation.node.is_client() {
                     machines.reconciler.node_has_started();
                 }
             }
-            Input::Peer(PeerChange::Ended { incarnation, .. }) => env.it.nodes.peer_ended(*incarnation),
+            Input::Peer(PeerChange::Ended { incarnation, .. }) => env.shared.chunk_client.peer_ended(*incarnation),
             Input::Event(event) => machines.event(event, env),
             Input::Signal(signal) => machines.signal(signal, env),
-            Input::Stream { id, input } => env.it.clients.stream(id, input, &env.it.config.access),
+            Input::Stream { id, input } => env.shared.clients.stream(id, input, &env.shared.config.access),
             _ => {}
         }
         Ok(())
@@ -631,7 +636,7 @@ impl NetComponent for RingMember {
 
     fn flush(&mut self, cx: Cx<'_, '_>) -> Result<(), Fault> {
         self.shared.clients.set_time(cx.now());
-        self.machines.flush(&mut Env { it: &mut self.shared, cx });
+        self.machines.flush(&mut Env { shared: &mut self.shared, cx });
         Ok(())
     }
 
@@ -640,7 +645,7 @@ impl NetComponent for RingMember {
         into.row("clients", shared.clients.len());
         into.row("pushes", machines.pushes.len());
         into.row("reads", machines.pulls.len());
-        into.row("open part requests", shared.nodes.len());
+        into.row("open part requests", shared.chunk_client.len());
         into.row("members", Vec::from_iter(shared.topology.present().map(|it| it.address.as_str())).join(" "));
         into.row("pending store actions", machines.reconciler.len() + machines.collector.len());
         into.row("to be repaired", machines.missing(shared));
@@ -696,11 +701,12 @@ pub struct MemberStatus {
     /// Whether this node has had all of its copies that any node can give it, at some moment since its start. Later
     /// damage does not reset this, so that a routine repair does not take the node away from its clients.
     pub has_caught_up: bool,
-    /// Why files pause.
+    /// Why the conversion from the old format is blocked, if it is. No files are served meanwhile.
     pub pause: Option<String>,
     /// The faults of this node's disk.
     pub damage: Damage,
-    /// These are equal on all nodes, so only the leader reports them.
+    /// The bytes of uploads and of contents that are kept for an undo. They are equal on all nodes, so only the leader
+    /// reports them.
     pub other_bytes: Option<OtherBytes>,
     /// Number of requests that this node has refused for overload since its start.
     pub refused: u64,
@@ -733,8 +739,9 @@ impl Answers<ReadMemberStatus> for RingMember {
     }
 }
 
-/// Asks whether this node has each of its copies that any node has, also of files that `ring undo` can restore. A chunk
-/// counts as lost only if all nodes have denied it within this time. The reply also has the bytes that the node has fetched.
+/// Asks whether this node has all of its copies that any node can give it, including those that `ring undo` can
+/// restore. A chunk counts as lost only if all nodes have denied having it within the given time. The reply also has
+/// the bytes that the node has fetched.
 pub struct CheckOwnCopies(pub Duration);
 
 impl Call for CheckOwnCopies {
@@ -748,7 +755,7 @@ impl Answers<CheckOwnCopies> for RingMember {
         let is_unconverted = self.is_unconverted();
         let Machines { reconciler, fetches, disk_watch, .. } = &mut self.machines;
         let since = Time::ZERO + cx.now().since(Time::ZERO).saturating_sub(age);
-        let has_all = reconciler.has_all_it_can_get(since, fetches, cx.now()) && disk_watch.is_sound();
+        let has_all = reconciler.has_all_it_can_get(since, fetches, cx.now()) && disk_watch.is_healthy();
         reply.send(Ok((has_all || is_unconverted, fetches.bytes())), cx);
     }
 }
@@ -767,7 +774,7 @@ impl Call for MarkNode {
 
 impl Answers<MarkNode> for RingMember {
     fn answer(&mut self, MarkNode { node, has_left }: MarkNode, reply: Reply<MarkNode>, cx: Cx<'_, '_>) {
-        self.machines.steward.order(node, has_left);
+        self.machines.membership_sync.order(node, has_left);
         reply.send(Ok(()), cx);
     }
 }

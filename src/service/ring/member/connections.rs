@@ -1,4 +1,5 @@
-//! Client connections: reads request lines and bodies, and writes replies.
+//! Client connections: reads request lines and bodies, and writes replies. A client is either a stream, or a [`Caller`]
+//! inside the process.
 //!
 //! ```text
 //!   line     reads a request line, or reports its error -> busy, or body
@@ -13,19 +14,19 @@
 //! [`IDLE_AFTER`]. If more than [`CLIENTS_MAX`] connect, idle ones are disconnected
 //! earlier: [`ConnectionLimit`] decides which.
 
-use super::caller::{Caller, Ending, Form};
 use super::signal::ClientId;
 use crate::base::access_key::{AccessKey, name_in};
 use crate::base::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
+use crate::base::error::{CallError, Effect};
 use crate::base::time::Time;
-use crate::component::{StreamId, StreamInput, StreamOp};
+use crate::component::{Reply as ReplyTo, StreamId, StreamInput, StreamOp};
 use crate::protocol::client_access::ClientAccess;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey, NumberedKeys};
 use crate::service::ring::catalog::Labels;
 use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::reply::{ErrorCode, RingReply, error, error_with_code};
 use crate::service::ring::text::{AfterError, InvalidRequest, ParsedInput, RequestParser, RingRequest};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -45,8 +46,49 @@ const STALLED_AFTER: Duration = Duration::from_secs(30);
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 /// A longer time without any input, not even a tick, means that this node was paused.
 const GAP_MAX: Duration = Duration::from_secs(30);
-/// Time after a pause in which new connections may be old ones: a port forwarder has accepted them meanwhile.
+/// For this time after a pause, writes are refused. A connection that looks new may have been accepted by a port
+/// forwarder during the pause, and its client may have given up long ago.
 const BACKLOG_TIME: Duration = Duration::from_secs(3);
+
+/// Runs one request of the text protocol, and returns its replies: at most 64 MiB.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Execute {
+    /// The request.
+    pub request: RingRequest,
+    /// The bytes that follow a push; otherwise empty.
+    pub body: Bytes,
+}
+
+/// Sends everything that a client would send on one connection, as text. Returns all replies as
+/// text, at most 64 MiB, when the last request is done.
+///
+/// The simulator has no sockets. Its clients use this call.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Talk(pub Bytes);
+
+/// The node ended a request before its answer was complete. Nothing of the answer is returned.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the answer is not complete: {0}")]
+pub struct ConnectionReset(pub String);
+
+impl ConnectionReset {
+    /// Returns [`Effect::Unknown`]: the request may have taken effect.
+    pub fn effect(&self) -> Effect {
+        Effect::Unknown
+    }
+}
+
+/// Why a call to the ring has no complete answer.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[allow(unnameable_types, reason = "appears only in a conversion that users never call")]
+pub enum RingCallError {
+    /// The answer is not complete.
+    #[error(transparent)]
+    Cut(#[from] ConnectionReset),
+    /// The ring did not answer.
+    #[error(transparent)]
+    NoAnswer(#[from] CallError),
+}
 
 /// Where the replies to a client go.
 enum Wire {
@@ -60,8 +102,8 @@ enum State {
     Body,
     Busy,
     Closing,
-    /// All output is written, but the client has not closed its side yet.
-    Said,
+    /// All output is written and this side is closed, but the client has not closed its side yet.
+    HalfClosed,
 }
 
 /// The next input of a push.
@@ -96,7 +138,8 @@ struct Connection {
     is_admitted: bool,
     /// The access key whose rights the client has. Without one, an admitted client has all rights.
     key: Option<AccessKey>,
-    heard: Time,
+    /// When the client last sent or read something.
+    last_active: Time,
     /// The number and the consistency of the current request.
     request: u64,
     level: Consistency,
@@ -211,8 +254,8 @@ impl Connections {
 
     /// Sets the time of all calls that follow.
     ///
-    /// A long pause ends all connections. A write that has waited through it could outlast the log's memory of its session,
-    /// and a suspended machine misses the resets of clients that have given up.
+    /// A long pause of this node resets all connections. A write that has waited through it could arrive after the log
+    /// has forgotten its session. And a suspended machine misses the resets of clients that have given up.
     pub(super) fn set_time(&mut self, now: Time) {
         // The time before the first input is no pause.
         if self.now > Time::ZERO && now.since(self.now) > GAP_MAX {
@@ -252,7 +295,7 @@ impl Connections {
             state: State::Line,
             is_admitted,
             key: None,
-            heard: self.now,
+            last_active: self.now,
             request: 0,
             level: Consistency::Linearizable,
             is_write: false,
@@ -297,10 +340,10 @@ impl Connections {
                 client.writable += bytes;
                 client.write(&mut self.outputs);
             }
-            StreamInput::Finished if client.state != State::Said => client.has_ended = true,
+            StreamInput::Finished if client.state != State::HalfClosed => client.has_ended = true,
             _ => return drop(self.remove(number)),
         }
-        client.heard = self.now;
+        client.last_active = self.now;
         if let Wire::Stream(_, counted) = client.wire {
             self.limit.progress(counted, self.now);
         }
@@ -309,14 +352,14 @@ impl Connections {
                 _ = self.woken.insert(ClientId { connection: number, request: client.request })
             }
             State::Line | State::Closing => self.ready.push_back(number),
-            State::Said => {}
+            State::HalfClosed => {}
         }
     }
 
     /// Disconnects the clients that have been inactive for too long.
     pub(super) fn tick(&mut self) {
         let is_silent = |client: &Connection| {
-            let idle = self.now.since(client.heard);
+            let idle = self.now.since(client.last_active);
             match client.state {
                 State::Line if client.parser.is_between_lines() => idle > IDLE_AFTER,
                 // While the client accepts output and has no credit, any delay is caused by this node.
@@ -351,7 +394,7 @@ impl Connections {
                 State::Closing => return self.finish(number),
                 _ => return None,
             }
-            let last_words = match client.parse() {
+            let final_error = match client.parse() {
                 Some(ParsedInput::Request(RingRequest::Auth(token))) if access.admits_token(&token) => {
                     (client.is_admitted, client.key) = (true, None);
                     client.reply("OK\n", outputs);
@@ -385,7 +428,7 @@ impl Connections {
                     return None;
                 }
             };
-            client.reply(last_words, outputs);
+            client.reply(final_error, outputs);
             client.state = State::Closing;
         }
     }
@@ -419,7 +462,8 @@ impl Connections {
                     return None;
                 }
             }
-            // A port forwarder turns the reset of a client that has given up into an ordinary close.
+            // This client may have given up during the pause. That cannot be seen, because a port forwarder turns its
+            // reset into an ordinary close.
             if self.now < self.backlog_until && !request.is_repeatable() {
                 self.answer(id, error_with_code(ErrorCode::Busy, "this node was paused: nothing was done, try again"));
                 return None;
@@ -495,7 +539,7 @@ impl Connections {
         let now = self.now;
         let Some((client, outputs)) = self.get_mut(id) else { return Body::Broken };
         if client.state != State::Body || client.granted == 0 {
-            (client.state, client.heard) = (State::Body, now);
+            (client.state, client.last_active) = (State::Body, now);
         }
         match client.parse() {
             Some(ParsedInput::Body(bytes)) => Body::Bytes(bytes),
@@ -507,7 +551,7 @@ impl Connections {
             }
             None if client.has_ended => Body::Broken,
             None => {
-                // Without credit for one more byte, a close or a reset behind the body would not be seen.
+                // Without credit for one more byte, a close or a reset after the body would not be seen.
                 client
                     .grant_up_to(client.parser.body_left().map_or(0, |left| left.saturating_add(1)).min(room), outputs);
                 Body::Later
@@ -566,7 +610,7 @@ impl Connections {
     /// Closes a connection whose output is written.
     fn finish<T>(&mut self, number: u64) -> Option<T> {
         let client = self.all.get_mut(&number)?;
-        client.state = State::Said;
+        client.state = State::HalfClosed;
         if let Wire::Stream(stream, _) = client.wire {
             self.outputs.push(Output::Stream(stream, StreamOp::Finish));
             if !client.has_ended {
@@ -595,6 +639,62 @@ impl Connections {
 fn call_ends(caller: Caller, cut: Option<&str>) -> Output {
     let (form, ending) = caller.end(cut);
     Output::Call(form, ending)
+}
+
+/// Maximum length of all replies to one call, in bytes.
+const CALL_BYTES_MAX: usize = 64 << 20;
+
+/// The end of a call: all its replies, or why they are incomplete.
+pub(super) type Ending = Result<Vec<RingReply>, RingCallError>;
+
+/// A client inside the process. All replies to its call are collected, and returned together.
+pub(super) struct Caller {
+    deadline: Time,
+    replies: Vec<RingReply>,
+    bytes: usize,
+    reply: Form,
+}
+
+/// How a caller reads its replies.
+pub(super) enum Form {
+    /// As values.
+    Typed(ReplyTo<Execute>),
+    /// As the text that a client on a connection reads.
+    Text(ReplyTo<Talk>),
+}
+
+impl Caller {
+    pub(super) fn new(reply: Form, deadline: Time) -> Self {
+        Caller { deadline, replies: Vec::new(), bytes: 0, reply }
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.deadline
+    }
+
+    /// Stores a reply. Only its length is counted once there is more than [`CALL_BYTES_MAX`].
+    pub(super) fn add(&mut self, reply: RingReply) {
+        if let RingReply::Bytes(bytes) = &reply {
+            self.bytes = self.bytes.saturating_add(bytes.len());
+        }
+        if self.bytes <= CALL_BYTES_MAX {
+            self.replies.push(reply);
+        }
+    }
+
+    /// Ends the call. `cut` is the reason if it was aborted.
+    pub(super) fn end(self, cut: Option<&str>) -> (Form, Ending) {
+        let too_long =
+            (self.bytes > CALL_BYTES_MAX).then_some("the answer has more than 64 MiB: read the file in ranges");
+        (self.reply, cut.or(too_long).map_or(Ok(self.replies), |why| Err(ConnectionReset(why.into()).into())))
+    }
+}
+
+/// Returns the replies as a client on a connection reads them.
+pub(super) fn text(replies: Vec<RingReply>) -> Bytes {
+    let mut text = BytesMut::new();
+    replies.into_iter().for_each(|reply| text.extend_from_slice(&reply.into_text()));
+    text.freeze()
 }
 
 #[cfg(test)]

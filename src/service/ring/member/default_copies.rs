@@ -17,9 +17,9 @@ const KEY: &str = "ring/has_three_copies";
 const LARGE_RING_VOTERS: usize = 5;
 const LARGE_RING_COPIES: u8 = 3;
 
-/// Returns the commit that the founder of a new ring must make before it opens the catalog, if there is one.
+/// Returns the commit that the leader must make before it opens the catalog of a new ring, if one is needed.
 pub(in crate::service::ring) fn decision(env: &Env<'_, '_, impl Host>) -> Option<Commit> {
-    let is_large = env.it.config.takes_default_copies && env.it.configured_voters >= LARGE_RING_VOTERS;
+    let is_large = env.shared.config.takes_default_copies && env.shared.configured_voters >= LARGE_RING_VOTERS;
     is_large.then(|| Commit { transaction: Transaction::default().put(KEY, ""), key: None })
 }
 
@@ -31,7 +31,7 @@ pub(super) struct DefaultCopies {
 
 impl DefaultCopies {
     pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
-        if env.it.config.takes_default_copies && env.it.topology.overview().is_open && !self.is_asking {
+        if env.shared.config.takes_default_copies && env.shared.topology.overview().is_open && !self.is_asking {
             self.is_asking = true;
             // The entry precedes the opening in the log, so the local replica has it. No majority is needed.
             let get = Get { keys: vec![KEY.into()], level: Consistency::Stale };
@@ -44,8 +44,8 @@ impl DefaultCopies {
         self.is_asking = false;
         let Some(entries) = entries else { return };
         if entries.iter().any(Option::is_some) {
-            env.it.config.copies = LARGE_RING_COPIES;
+            env.shared.config.copies = LARGE_RING_COPIES;
         }
-        env.it.config.takes_default_copies = false;
+        env.shared.config.takes_default_copies = false;
     }
 }

@@ -1,4 +1,4 @@
-//! What all machines of a member share, and their way to the catalog and to other nodes.
+//! What all machines of a member share, and their calls to the catalog and to other nodes.
 
 use super::chunk_client::ChunkClient;
 use super::config::Config;
@@ -6,8 +6,7 @@ use super::connections::Connections;
 use super::guard::Attempt;
 use super::memory::Memory;
 use super::message::Request;
-use super::signal::{Asker, ClientId, Decided, Failure, Host, OpenQuery, Signal};
-use super::spread::is_crowded;
+use super::signal::{ClientId, Failure, Host, OpenQuery, ProposalResult, Requester, Signal};
 use super::topology::Topology;
 use crate::base::error::{CallError, Effect};
 use crate::base::id::NodeId;
@@ -19,6 +18,7 @@ use crate::protocol::replicated_log::{
 use crate::service::ring::catalog::{self, Command, Query, Refusal, Settlement};
 use crate::service::ring::chunk_store;
 use crate::service::ring::netmap::NodeStatus;
+use crate::service::ring::placement::could_use_more_zones;
 use crate::service::ring::text::reply::{ErrorCode, RequestError, error_with_code, unconfirmed};
 use bytes::Bytes;
 use std::time::Duration;
@@ -39,28 +39,28 @@ pub(in crate::service::ring) struct Shared {
     pub(super) log: u64,
     /// The newest index of the log that an outcome or an answer has shown.
     pub(super) seen: u64,
-    /// Whether this node leads the log, or is the deputy of a leader without a ring.
+    /// Whether this node leads the log, or acts for a leader that runs no ring.
     pub(in crate::service::ring) leads: bool,
     /// The number of voters in this node's configuration.
     pub(super) configured_voters: usize,
-    /// Whether a ring of one node may only be waiting for its other founders.
-    pub(super) expects_founders: bool,
+    /// Whether further initial voters may still enter the ring. A ring of one node then does not settle for one copy.
+    pub(super) expects_initial_voters: bool,
     /// The last known date on which the voters agree, and when it was read.
     pub(super) date: Option<(Time, u64)>,
     pub(in crate::service::ring) topology: Topology,
     pub(super) zones: Zones,
     pub(super) clients: Connections,
     pub(super) memory: Memory,
-    pub(super) nodes: ChunkClient,
+    pub(super) chunk_client: ChunkClient,
 }
 
-/// The shared state and the context of one run of inputs.
+/// What each machine gets with each input: the shared state, and the component's context.
 pub(in crate::service::ring) struct Env<'a, 'b, C: Host> {
-    pub(in crate::service::ring) it: &'a mut Shared,
+    pub(in crate::service::ring) shared: &'a mut Shared,
     pub(in crate::service::ring) cx: &'a mut Context<'b, C>,
 }
 
-/// Returns the time in which a node reads or writes so many bytes, even beside other work.
+/// Returns a generous timeout for reading or writing `bytes` on a node: a minute, plus a second for each MiB.
 pub(super) fn time_for(bytes: u64) -> Duration {
     Duration::from_secs(60 + (bytes >> 20))
 }
@@ -75,37 +75,42 @@ impl<C: Host> Env<'_, '_, C> {
     }
 
     pub(in crate::service::ring) fn wall_ms(&self) -> u64 {
-        let own = (self.it.config.wall_ms)(self.now());
-        let agreed = self.it.date.map(|(at, date_ms)| date_ms + self.now().since(at).as_millis() as u64);
-        // Clients compare the times of files, so no single clock may set them. A small difference is only a delay.
+        let own = (self.shared.config.wall_ms)(self.now());
+        let agreed = self.shared.date.map(|(at, date_ms)| date_ms + self.now().since(at).as_millis() as u64);
+        // Clients compare the times of files, so one wrong clock must not set them. A difference of up to 500 ms is
+        // only the delay of the agreed time.
         agreed.filter(|agreed| agreed.abs_diff(own) > 500).unwrap_or(own)
     }
 
     pub(super) fn undo_ms(&self) -> u64 {
-        self.it.config.undo.as_millis() as u64
+        self.shared.config.undo.as_millis() as u64
     }
 
     pub(super) fn status(&self, node: NodeId) -> NodeStatus {
-        self.it.topology.status(node, self.me(), self.now(), self.cx.members())
+        self.shared.topology.status(node, self.me(), self.now(), self.cx.members())
     }
 
     /// Returns whether new chunks may be placed on `node`.
-    pub(super) fn takes(&self, node: NodeId) -> bool {
+    pub(super) fn accepts_chunks(&self, node: NodeId) -> bool {
         self.status(node) == NodeStatus::Alive
     }
 
-    /// Returns whether a chunk with these holders could be in more zones now.
-    pub(super) fn is_crowded(&self, holders: &[NodeId]) -> bool {
-        is_crowded(holders, self.it.topology.present().map(|it| it.node).filter(|it| self.takes(*it)), &self.it.zones)
+    /// Returns whether these holders share a zone although a live node could add another.
+    pub(super) fn could_spread(&self, holders: &[NodeId]) -> bool {
+        could_use_more_zones(
+            holders,
+            self.shared.topology.present().map(|it| it.node).filter(|it| self.accepts_chunks(*it)),
+            &self.shared.zones,
+        )
     }
 
     /// Returns how many copies a new file should get.
     pub(super) fn wanted_copies(&self) -> usize {
-        self.it.topology.present().count().min(self.it.config.copies.into())
+        self.shared.topology.present().count().min(self.shared.config.copies.into())
     }
 
-    pub(super) fn ask(&mut self, node: NodeId, request: Request, asker: Asker, timeout: Duration) {
-        self.it.nodes.ask(node, (request, Bytes::new()), asker, self.cx.now() + timeout, self.cx);
+    pub(super) fn ask(&mut self, node: NodeId, request: Request, requester: Requester, timeout: Duration) {
+        self.shared.chunk_client.ask(node, (request, Bytes::new()), requester, self.cx.now() + timeout, self.cx);
     }
 
     pub(super) fn ask_store(
@@ -113,59 +118,68 @@ impl<C: Host> Env<'_, '_, C> {
         node: NodeId,
         request: chunk_store::Request,
         bytes: Bytes,
-        asker: Asker,
+        requester: Requester,
         timeout: Duration,
     ) {
-        self.it.nodes.ask(node, (Request::Store(request), bytes), asker, self.cx.now() + timeout, self.cx);
+        self.shared.chunk_client.ask(
+            node,
+            (Request::Store(request), bytes),
+            requester,
+            self.cx.now() + timeout,
+            self.cx,
+        );
     }
 
-    /// A client inside the process learns the reason for a failure before its own deadline.
-    fn deadline(&self, asker: Asker) -> Time {
-        let own = asker.client().and_then(|id| self.it.clients.deadline(id));
+    /// Returns the deadline of a call to the log. It is no later than that of a client inside the process, so that the
+    /// client learns the reason for a failure.
+    fn deadline(&self, requester: Requester) -> Time {
+        let own = requester.client().and_then(|id| self.shared.clients.deadline(id));
         own.into_iter().fold(self.now() + TIMEOUT, Time::min)
     }
 
     /// Proposes a command. The outcome arrives as [`Signal::Decided`].
-    pub(in crate::service::ring) fn propose(&mut self, command: &Command, asker: Asker) {
-        let decided = move |decided| Signal::Decided(asker, decided);
-        let Some(id) = asker.client().filter(|_| command.target().is_some()) else {
-            return self.call_log(catalog::proposal(command), asker, decided);
+    pub(in crate::service::ring) fn propose(&mut self, command: &Command, requester: Requester) {
+        let decided = move |decided| Signal::Decided(requester, decided);
+        let Some(id) = requester.client().filter(|_| command.target().is_some()) else {
+            return self.call_log(catalog::proposal(command), requester, decided);
         };
-        match self.it.clients.write_key(id).filter(|_| !planted!(self.it.config.mutant, IgnoresSession)) {
-            // The log would keep a guard's refusal as the outcome of the key, so such a write has only one attempt.
+        match self.shared.clients.write_key(id).filter(|_| !planted!(self.shared.config.mutant, IgnoresSession)) {
+            // The log would remember a guard's refusal as the outcome of this key. So a write within a session has one
+            // attempt, which no change stops.
             Some(key) => {
                 let proposal = catalog::proposal(&Attempt::only(command).command());
                 let key = Some(RequestKey::new(key, &proposal.command));
-                self.call_log(Propose { key, ..proposal }, asker, decided);
+                self.call_log(Propose { key, ..proposal }, requester, decided);
             }
-            None => self.attempt(Attempt::first(command, self.it.seen), asker),
+            None => self.attempt(Attempt::first(command, self.shared.seen), requester),
         }
     }
 
     /// Makes the log refuse all further writes of a session. The outcome arrives as [`Signal::Decided`].
-    pub(super) fn end_session(&mut self, session: u64, asker: Asker) {
-        // Only the key matters: an empty settlement changes nothing. Its hash is equal at all nodes, so a client can repeat this.
+    pub(super) fn end_session(&mut self, session: u64, requester: Requester) {
+        // Only the key matters, since an empty settlement changes nothing. The key gets the hash of no bytes, which is
+        // equal on all nodes, so that the client can retry at any of them.
         let proposal = catalog::proposal(&Command::Settle(self.cx.me(), Settlement::default()));
         let key = Some(RequestKey::new(NumberedKeys::key(session, u32::MAX), &[]));
-        self.call_log(Propose { key, ..proposal }, asker, move |decided| Signal::Decided(asker, decided));
+        self.call_log(Propose { key, ..proposal }, requester, move |decided| Signal::Decided(requester, decided));
     }
 
     /// Proposes a guarded command. [`Signal::Overtaken`] may take the place of its outcome.
-    pub(super) fn attempt(&mut self, attempt: Attempt, asker: Asker) {
-        self.call_log(catalog::proposal(&attempt.command()), asker, move |decided| match decided {
-            Err(Failure::Refused(Refusal::Overtaken(seen))) => Signal::Overtaken(asker, Box::new(attempt), seen),
-            decided => Signal::Decided(asker, decided),
+    pub(super) fn attempt(&mut self, attempt: Attempt, requester: Requester) {
+        self.call_log(catalog::proposal(&attempt.command()), requester, move |decided| match decided {
+            Err(Failure::Refused(Refusal::Overtaken(seen))) => Signal::Overtaken(requester, Box::new(attempt), seen),
+            decided => Signal::Decided(requester, decided),
         });
     }
 
     fn call_log(
         &mut self,
         proposal: Propose,
-        asker: Asker,
-        signal: impl FnOnce(Decided) -> Signal + Clone + Send + 'static,
+        requester: Requester,
+        signal: impl FnOnce(ProposalResult) -> Signal + Clone + Send + 'static,
     ) {
-        let fence = asker.client().and_then(|id| self.it.clients.key(id)).map(fence_of);
-        self.cx.call(proposal.fenced(fence.as_ref()), self.deadline(asker), move |result| {
+        let fence = requester.client().and_then(|id| self.shared.clients.key(id)).map(fence_of);
+        self.cx.call(proposal.fenced(fence.as_ref()), self.deadline(requester), move |result| {
             signal(match result {
                 Ok(done) => catalog::outcome(&done.reply).map(|it| (it, done.index)).map_err(Failure::Refused),
                 Err(CallError::Refused(why)) if why == NO_ROOM => Err(Failure::NoRoom),
@@ -177,14 +191,14 @@ impl<C: Host> Env<'_, '_, C> {
         });
     }
 
-    /// Asks this node's replica. The answer arrives as [`Signal::Found`].
-    pub(in crate::service::ring) fn query(&mut self, query: Query, level: Consistency, asker: Asker) {
-        self.repeat(Box::new(OpenQuery { query, level, asker, until: self.deadline(asker) }));
+    /// Queries this node's replica of the catalog. The answer arrives as [`Signal::Found`].
+    pub(in crate::service::ring) fn query(&mut self, query: Query, level: Consistency, requester: Requester) {
+        self.repeat(Box::new(OpenQuery { query, level, requester, until: self.deadline(requester) }));
     }
 
     /// Asks with the consistency of the client's request.
-    pub(super) fn query_for(&mut self, id: ClientId, query: Query, asker: Asker) {
-        self.query(query, self.it.clients.level(id), asker);
+    pub(super) fn query_for(&mut self, id: ClientId, query: Query, requester: Requester) {
+        self.query(query, self.shared.clients.level(id), requester);
     }
 
     pub(super) fn repeat(&mut self, open: Box<OpenQuery>) {
@@ -196,8 +210,8 @@ impl<C: Host> Env<'_, '_, C> {
     }
 
     /// Returns the error for a client's read that the catalog did not answer.
-    pub(super) fn unread(&self, id: ClientId) -> RequestError {
-        match self.it.clients.level(id) {
+    pub(super) fn read_failed(&self, id: ClientId) -> RequestError {
+        match self.shared.clients.level(id) {
             Consistency::Stale => unavailable("this node is still reading its log: nothing was read, try again"),
             _ => unconfirmed(),
         }

@@ -7,10 +7,10 @@
 //! **Guarantee.** A fetched chunk equals the pushed chunk, and is synced. The catalog's digest verifies the hashes of the
 //! blocks, and these verify each block. The store checks the digest again.
 
+use super::chunk_client::ReadKind;
 use super::env::{Env, time_for};
 use super::message::Fetch;
-use super::read_windows::ReadKind;
-use super::signal::{Asked, Asker, Heard, Host, Source};
+use super::signal::{Asked, Host, NodeAnswer, Requester, Source};
 use super::sources;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
@@ -24,17 +24,20 @@ use crate::service::ring::pull::{AHEAD_MAX, Pull, PullOutput};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Maximum number of chunks that are fetched at once, and of their bytes in memory. Repairs may add as many bytes again.
+/// Limits of the running fetches: their number, and their bytes in memory. Repairs may use that many bytes in addition
+/// to those of moves.
 const RUNNING_MAX: usize = 128;
 const RUNNING_BYTES_MAX: u64 = 16 << 20;
 
-/// Further moves are refused while so many chunks wait, and the reconciler pauses.
+/// Further moves are refused while this many chunks wait, and the reconciler pauses.
 const WAITING_MAX: usize = 4096;
 
 /// Who wants a chunk.
 pub(super) enum Reason {
-    /// The reconciler. A current file gives the name of its part file: see [`Request::Keep`].
+    /// The reconciler. For a current file, this has the name of the part's file in the old format: see
+    /// [`Request::Keep`].
     Repair(Option<String>),
+    /// The leader, whose request is answered when the fetch ends.
     Move(Source),
 }
 
@@ -65,11 +68,11 @@ struct Running {
     /// The sources that have not denied having the chunk.
     possible: BTreeSet<NodeId>,
     /// Some source has not answered.
-    has_met_silence: bool,
+    has_silent_source: bool,
     began: Time,
 }
 
-/// See the module.
+/// The waiting and the running fetches.
 #[derive(Default)]
 pub(super) struct Fetches {
     waiting: VecDeque<(Fetch, Reason)>,
@@ -111,8 +114,10 @@ impl Fetches {
 
     pub(super) fn add(&mut self, fetch: Fetch, reason: Reason, env: &mut Env<'_, '_, impl Host>) {
         match reason {
-            Reason::Move(source) if self.is_busy() || env.it.log == 0 || fetch.extent.chunk(fetch.part).is_none() => {
-                env.it.nodes.answer(source, Some(Err(StoreError::Busy)), env.cx);
+            Reason::Move(source)
+                if self.is_busy() || env.shared.log == 0 || fetch.extent.chunk(fetch.part).is_none() =>
+            {
+                env.shared.chunk_client.answer(source, Some(Err(StoreError::Busy)), env.cx);
             }
             Reason::Repair(_) if !self.repairs.insert(id_of(&fetch)) => {}
             reason => {
@@ -126,7 +131,8 @@ impl Fetches {
     fn make_way(&mut self, fetch: &Fetch, reason: &Reason) {
         for running in self.running.values_mut().filter(|it| matches!(it.reason, Reason::Move(_))) {
             match reason {
-                // The leader begins a batch only when it has ended the last one, or has given it up.
+                // The leader begins a new batch only after it has finished or abandoned the last, so nobody waits for
+                // older moves.
                 Reason::Move(_) => running.is_outdated |= running.fetch.since < fetch.since,
                 Reason::Repair(_) if running.head.record.part == id_of(fetch) => running.fetch.rate = None,
                 Reason::Repair(_) => {}
@@ -152,17 +158,20 @@ impl Fetches {
                 self.waiting.iter().position(|(fetch, _)| (takes_move || fetch.rate.is_none()) && is_free(fetch));
             let Some((fetch, reason)) = next.and_then(|at| self.waiting.remove(at)) else { return };
             let head = Head {
-                record: ChunkRecord { part: id_of(&fetch), log: env.it.log, since: fetch.since },
+                record: ChunkRecord { part: id_of(&fetch), log: env.shared.log, since: fetch.since },
                 layout: fetch.extent.layout,
             };
             let digest = fetch.extent.chunk(fetch.part).map(|chunk| chunk.digest).unwrap_or_default();
             let name = if let Reason::Repair(name) = &reason { name.clone() } else { None };
             self.numbered += 1;
-            let (keep, asker) = (Request::Keep { head, digest, name }, Asker::Fetch(self.numbered, None));
-            env.ask_store(env.me(), keep, Bytes::new(), asker, time_for(head.bytes()));
+            let (keep, requester) = (Request::Keep { head, digest, name }, Requester::Fetch(self.numbered, None));
+            env.ask_store(env.me(), keep, Bytes::new(), requester, time_for(head.bytes()));
             let (mut possible, began) = (BTreeSet::new(), env.now());
             possible.extend(
-                fetch.sources.iter().filter(|it| **it != env.me() && env.it.topology.state(**it) != NodeState::Left),
+                fetch
+                    .sources
+                    .iter()
+                    .filter(|it| **it != env.me() && env.shared.topology.state(**it) != NodeState::Left),
             );
             let is_newer_move =
                 |(other, why): &(Fetch, Reason)| matches!(why, Reason::Move(_)) && other.since > fetch.since;
@@ -177,19 +186,19 @@ impl Fetches {
                 is_writing: true,
                 is_outdated,
                 possible,
-                has_met_silence: false,
+                has_silent_source: false,
                 began,
             };
             self.running.insert(self.numbered, running);
         }
     }
 
-    pub(super) fn heard(
+    pub(super) fn on_answer(
         &mut self,
         number: u64,
         asked: Option<Asked>,
         node: NodeId,
-        heard: Heard,
+        heard: NodeAnswer,
         env: &mut Env<'_, '_, impl Host>,
     ) {
         let Some(running) = self.running.get_mut(&number) else { return };
@@ -197,7 +206,7 @@ impl Fetches {
         match (asked, &heard) {
             (Some(Asked::Has(_)), Some(Err(StoreError::Unknown))) => _ = running.possible.remove(&node),
             (Some(Asked::Block(..)), Some(Ok((_, block)))) => self.bytes += block.len() as u64,
-            (Some(_), None | Some(Err(StoreError::Busy))) => running.has_met_silence = true,
+            (Some(_), None | Some(Err(StoreError::Busy))) => running.has_silent_source = true,
             _ => {}
         }
         match (asked, &mut running.pull, heard) {
@@ -217,14 +226,16 @@ impl Fetches {
     }
 
     fn end(&mut self, number: u64, result: Result<(), StoreError>, env: &mut Env<'_, '_, impl Host>) {
-        let Some(Running { reason, head, pull, offset, possible, has_met_silence, .. }) = self.running.remove(&number)
+        let Some(Running { reason, head, pull, offset, possible, has_silent_source, .. }) =
+            self.running.remove(&number)
         else {
             return;
         };
         if result.is_err() && offset > 0 {
-            // A put behind the end is refused, and a refusal discards the bytes so far.
+            // Discard the incomplete chunk: the store refuses a put beyond the end, and a refusal discards all bytes so
+            // far.
             let put = Request::Put { head, offset: u64::MAX, seal: None };
-            env.ask_store(env.me(), put, Bytes::new(), Asker::Nobody, time_for(0));
+            env.ask_store(env.me(), put, Bytes::new(), Requester::Nobody, time_for(0));
         }
         match reason {
             Reason::Repair(_) => {
@@ -234,15 +245,16 @@ impl Fetches {
                     Ok(()) => End::Here,
                     Err(_) if pull.is_some() && possible.is_empty() => End::Lost,
                     Err(why @ (StoreError::Full | StoreError::TooLarge | StoreError::Disk(_))) => End::Refused(why),
-                    Err(why @ StoreError::Unknown) if !has_met_silence => End::Refused(why),
+                    Err(why @ StoreError::Unknown) if !has_silent_source => End::Refused(why),
                     Err(_) => End::Failed,
                 };
                 self.ended.push((head.record.part, end));
             }
             Reason::Move(source) => {
-                // The move may have ended meanwhile.
+                // Let the reconciler check the chunk: the move may have been cancelled meanwhile, which makes it
+                // garbage.
                 self.ended.push((head.record.part, End::Here));
-                env.it.nodes.answer(source, Some(result.map(|()| (Response::Done, Bytes::new()))), env.cx);
+                env.shared.chunk_client.answer(source, Some(result.map(|()| (Response::Done, Bytes::new()))), env.cx);
             }
         }
     }
@@ -260,10 +272,10 @@ impl Running {
         extent.chunks.iter_mut().for_each(|chunk| chunk.holders.clone_from(&sources));
         let pull = self.pull.insert(Pull::new(&extent, extent.layout.start(part), self.head.bytes()));
         #[cfg(feature = "lab")]
-        if planted!(env.it.config.mutant, RepairsUnverified) {
+        if planted!(env.shared.config.mutant, RepairsUnverified) {
             pull.believe();
         }
-        sources::find(pull, extent.push, |asked| Asker::Fetch(number, Some(asked)), env);
+        sources::find(pull, extent.push, |asked| Requester::Fetch(number, Some(asked)), env);
         self.is_writing = false;
     }
 
@@ -273,8 +285,8 @@ impl Running {
         if self.is_outdated {
             return self.is_writing;
         }
-        let asker = |asked| Asker::Fetch(number, Some(asked));
-        sources::read_ahead((pull, self.fetch.extent.push), (AHEAD_MAX, ReadKind::Bulk), asker, env);
+        let requester = |asked| Requester::Fetch(number, Some(asked));
+        sources::read_ahead((pull, self.fetch.extent.push), (AHEAD_MAX, ReadKind::Bulk), requester, env);
         let allowed = self.fetch.rate.map(|rate| (rate as f64 * env.now().since(self.began).as_secs_f64()) as u64);
         let bytes = match pull.plan() {
             _ if self.is_writing || allowed.is_some_and(|bytes| self.offset > bytes) => return true,
@@ -294,7 +306,7 @@ impl Running {
             env.me(),
             Request::Put { head, offset, seal },
             bytes,
-            Asker::Fetch(number, None),
+            Requester::Fetch(number, None),
             time_for(offset / 16),
         );
         true

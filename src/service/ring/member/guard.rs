@@ -9,8 +9,9 @@
 use crate::service::ring::catalog::{self, Command};
 use bytes::Bytes;
 
-/// The first refusal may only show that this replica lags. The second shows other clients that write the file at the same
-/// moment. A further guard would let a writer starve, and these clients overwrite each other anyway.
+/// The number of attempts with a guard. The first refusal may only mean that this replica lags. The second means that
+/// other clients are writing the file at the same moment. These overwrite each other anyway, and further guards could
+/// starve a writer.
 const GUARDED_TRIES: u8 = 2;
 
 /// One proposal of a client's command.
@@ -22,12 +23,13 @@ pub struct Attempt {
 }
 
 impl Attempt {
-    /// Returns an attempt that fails if its file has changed behind the index `seen`.
+    /// Returns an attempt that fails if its file has changed after the index `seen`.
     pub(super) fn first(command: &Command, seen: u64) -> Self {
         Attempt { command: catalog::encoded(command).into(), seen, refusals: 0 }
     }
 
-    /// Returns an attempt that no change stops. Unlike the bare command, it leaves the trace that other guards look for.
+    /// Returns an attempt that no change stops. Unlike the bare command, it leaves the marker that other guards look
+    /// for.
     pub(super) fn only(command: &Command) -> Self {
         Attempt::first(command, u64::MAX)
     }

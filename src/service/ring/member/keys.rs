@@ -16,7 +16,7 @@ use std::time::Duration;
 /// A request in progress is cut if its key was not confirmed for this time.
 const CUT_AFTER: Duration = Duration::from_millis(4500);
 
-/// See the module.
+/// The confirmed access keys, and the requests that wait for them.
 #[derive(Default)]
 pub(super) struct Keys {
     /// The newest confirmed keys, with the start of their read.
@@ -29,20 +29,20 @@ pub(super) struct Keys {
 
 impl Keys {
     /// Returns the request if it may run now. Otherwise it is answered, or waits.
-    pub(super) fn screen(
+    pub(super) fn authorize(
         &mut self,
         id: ClientId,
         request: RingRequest,
         since: Time,
         env: &mut Env<'_, '_, impl Host>,
     ) -> Option<RingRequest> {
-        let own = env.it.clients.key(id);
+        let own = env.shared.clients.key(id);
         let found = match &request {
             RingRequest::Auth(text) => self.confirmed.as_ref().map(|(read, keys)| (*read, keys.find_for_files(text))),
             RingRequest::SigningKeys(version) if own.is_none() => match &self.confirmed {
-                // The client counts their age from its request.
+                // The client counts the age of these keys from its request, so they must have been read after it.
                 Some((read, keys)) if since <= *read => {
-                    env.it.clients.answer(id, reply::signing_keys(&keys.signing_keys(*version)));
+                    env.shared.clients.answer(id, reply::signing_keys(&keys.signing_keys(*version)));
                     return None;
                 }
                 _ => None,
@@ -52,15 +52,15 @@ impl Keys {
         };
         match found {
             Some((read, Some(key))) if since < read + CONFIRMED_FOR => return run_with(key, id, request, env),
-            // The key may be newer than an earlier read.
+            // Refuse an unknown key only after a read that began after the request, because the key may be brand new.
             Some((read, None)) if since <= read => {
-                env.it.clients.write(id, error_with_code(ErrorCode::Auth, UNKNOWN));
-                env.it.clients.end(id, true);
+                env.shared.clients.write(id, error_with_code(ErrorCode::Auth, UNKNOWN));
+                env.shared.clients.end(id, true);
             }
             _ if env.now().since(since) >= CONFIRM_TIMEOUT => {
-                env.it.clients.write(id, unavailable(&format!("{UNCONFIRMED} (nothing was done)")));
-                // Behind a failed `AUTH`, the connection's further requests must not run without their key.
-                env.it.clients.end(id, true);
+                env.shared.clients.write(id, unavailable(&format!("{UNCONFIRMED} (nothing was done)")));
+                // After a failed `AUTH`, the connection's further requests must not run without their key.
+                env.shared.clients.end(id, true);
             }
             _ => {
                 self.waiting.push((id, request, since));
@@ -74,24 +74,26 @@ impl Keys {
     pub(super) fn release(&mut self, env: &mut Env<'_, '_, impl Host>) -> Vec<(ClientId, RingRequest)> {
         let mut released = Vec::new();
         for (id, request, since) in std::mem::take(&mut self.waiting) {
-            if env.it.clients.is_open(id) {
-                released.extend(self.screen(id, request, since, env).map(|request| (id, request)));
+            if env.shared.clients.is_open(id) {
+                released.extend(self.authorize(id, request, since, env).map(|request| (id, request)));
             }
         }
         released
     }
 
-    /// Cuts the requests in progress whose key has ended. A transfer can last for hours.
+    /// Aborts the running requests whose key was revoked, or could not be confirmed for too long. A transfer can last
+    /// for hours.
     pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let Some((read, keys)) = &self.confirmed else { return };
         let age = env.now().since(*read);
         let is_running = |id: &ClientId| self.waiting.iter().all(|(waiting, ..)| waiting != id);
-        let running = env.it.clients.with_keys().filter(|(id, _)| is_running(id));
+        let running = env.shared.clients.with_keys().filter(|(id, _)| is_running(id));
         let running = Vec::from_iter(running.map(|(id, key)| (id, keys.find_equal(key).is_some())));
         for (id, is_valid) in running.iter().filter(|(_, is_valid)| !is_valid || age > CUT_AFTER) {
-            // The log checks the key of a write itself. On a thin link, the blocks of a completion delay the confirmations.
-            if !(*is_valid && env.it.clients.is_whole_write(*id)) {
-                env.it.clients.cut(*id, if *is_valid { UNCONFIRMED } else { UNKNOWN });
+            // Spare a write that has fully arrived, because the log checks its key itself. On a slow link, the reads
+            // that complete an upload delay the confirmations.
+            if !(*is_valid && env.shared.clients.is_whole_write(*id)) {
+                env.shared.clients.cut(*id, if *is_valid { UNCONFIRMED } else { UNKNOWN });
             }
         }
         if !running.is_empty() && age > CONFIRMED_FOR / 2 {
@@ -125,18 +127,19 @@ fn run_with(
     let allowed = need(&request).ok_or_else(|| "this needs the token, not a key".into()).and_then(|it| key.allows(it));
     match (allowed, request) {
         (Err(why), _) => {
-            env.it.clients.answer(id, error_with_code(ErrorCode::Auth, &format!("{why} (nothing was done)")))
+            env.shared.clients.answer(id, error_with_code(ErrorCode::Auth, &format!("{why} (nothing was done)")))
         }
         (Ok(()), RingRequest::Auth(_)) => {
-            env.it.clients.admit_with_key(id, key.clone());
-            env.it.clients.answer(id, "OK\n");
+            env.shared.clients.admit_with_key(id, key.clone());
+            env.shared.clients.answer(id, "OK\n");
         }
         (Ok(()), request) => return Some(request),
     }
     None
 }
 
-/// Names each request, so that a new one does not compile without its rule. Returns `None` if no key is enough.
+/// Returns the right that a request needs, or `None` if only the token is enough. The match has no wildcard, so that a
+/// new request does not compile without a rule.
 fn need(request: &RingRequest) -> Option<Need<'_>> {
     use RingRequest::*;
     Some(match request {

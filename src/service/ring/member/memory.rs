@@ -14,7 +14,7 @@ use crate::service::ring::part_layout::BLOCK_BYTES;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// A reply of at most so many bytes fits into the connection's buffer, so it need not wait for its client.
+/// A reply of at most this many bytes fits into the connection's buffer, so it need not wait for its client.
 pub(super) const SHORT_BYTES: u64 = 256 << 10;
 /// The longest time for which running transfers hold up a new one, if the holders answer.
 const QUEUE_TIME: Duration = Duration::from_secs(3);
@@ -79,7 +79,7 @@ struct Usage {
     queue: VecDeque<ClientId>,
 }
 
-/// See the module.
+/// Which transfers may hold blocks, and which wait.
 #[derive(Default)]
 pub(super) struct Memory {
     transfers: BTreeMap<ClientId, Transfer>,
@@ -93,7 +93,7 @@ impl Usage {
 }
 
 impl Memory {
-    /// Returns whether a transfer of so many bytes may hold blocks now. Otherwise it waits in the queue of its share.
+    /// Returns whether a transfer of `bytes` may hold blocks now. Otherwise it waits in the queue of its share.
     pub(super) fn admit(&mut self, id: ClientId, share: Share, bytes: u64) -> bool {
         let (usage, bytes) = (&mut self.shares[share as usize], bytes.min(BLOCK_BYTES));
         let add = || {
@@ -121,8 +121,9 @@ impl Memory {
         self.usage_of(id).is_some_and(|(_, usage)| !usage.queue.is_empty())
     }
 
-    /// Returns how long a transfer may keep its blocks from the queue. The whole queue then moves within [`QUEUE_TIME`].
-    pub(super) fn patience(&self, id: ClientId) -> Duration {
+    /// Returns how long a running transfer may keep its memory while others wait. The whole queue then moves within
+    /// [`QUEUE_TIME`].
+    pub(super) fn time_slice(&self, id: ClientId) -> Duration {
         let turns = self.usage_of(id).map_or(0, |(share, it)| (it.queue.len() as u64).div_ceil(share.transfers_max()));
         QUEUE_TIME / turns.max(1) as u32
     }

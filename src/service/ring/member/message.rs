@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 /// A message between ring members.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Message {
-    /// Only the first ring has sent this and the next variant. They stay, so that the others keep their numbers.
+    /// Only the first releases sent this variant and the next. Both stay, because the encoding numbers variants by
+    /// position.
     FirstAsk(u64),
     FirstAnswer(u64, [u8; 3]),
     Ask(u64, Request),
@@ -33,21 +34,27 @@ pub enum Request {
     Fetch(Fetch),
     /// Makes the node compare this push, or all, with the catalog.
     Check(Option<PushId>),
-    /// Is refused while the node has chunks of open pushes.
+    /// Answers `Done` only if the node has no chunks of open pushes.
     IsSettled,
 }
 
 impl Request {
-    /// Asks whether a node has all its copies: `Done`, `Busy`, or why its repairs fail. The question is for the part 0,
-    /// which never exists, because nodes of 0.3.0 ask and answer it in this form.
-    pub(super) fn completeness(asker: Incarnation) -> Self {
-        Request::Store(chunk_store::Request::Has(PartId { push: PushId { incarnation: asker, number: 0 }, part: 0 }))
+    /// Asks whether a node has all its copies. The answer is `Done`, `Busy`, or the reason why its repairs fail. It is
+    /// encoded as `Has` for part 0, which never exists, because nodes of version 0.3.0 use this form.
+    pub(super) fn completeness(requester: Incarnation) -> Self {
+        Request::Store(chunk_store::Request::Has(PartId {
+            push: PushId { incarnation: requester, number: 0 },
+            part: 0,
+        }))
     }
 
-    /// Asks which of the pushes in the body a node's downloads [still need](super::readers). Nodes of 0.3.0 take this
-    /// for [`Request::completeness`], and name none.
-    pub(super) fn readers(asker: Incarnation) -> Self {
-        Request::Store(chunk_store::Request::Has(PartId { push: PushId { incarnation: asker, number: 1 }, part: 0 }))
+    /// Asks which of the pushes in the body a node's downloads still need, before the [collector](super::collector)
+    /// deletes. Nodes of version 0.3.0 take this for [`Request::completeness`], and name none.
+    pub(super) fn readers(requester: Incarnation) -> Self {
+        Request::Store(chunk_store::Request::Has(PartId {
+            push: PushId { incarnation: requester, number: 1 },
+            part: 0,
+        }))
     }
 
     pub(super) fn adds_copy(&self) -> bool {

@@ -1,72 +1,74 @@
-//! A ring member executes client requests, using the catalog and the chunk stores of all nodes.
+//! The member is the component that runs the ring on one node. It executes the requests of clients with the help of the
+//! [catalog](super::catalog) and the [chunk stores](super::chunk_store) of all nodes, and keeps its own disk in line
+//! with the catalog.
+//!
+//! It consists of small state machines, one for each job. They share an `Env`, through which they propose commands,
+//! query the catalog, and send requests to nodes. Each such call names a `Requester`, by which `component` routes the
+//! result back: to `on_outcome` for a command, `on_query_result` for a query, and `on_answer` for a node's answer.
+//! Requests to the local store take the same way as those to other nodes.
 //!
 //! | file | content |
 //! |---|---|
-//! | `component` `signal` `env` `config` | the order of the machines; their inputs; what they share; settings |
-//! | `connections` `caller` `keys` `memory` | clients: requests, replies and flow control; clients in the process; their rights; their memory |
-//! | `guard` | keeps this node from repeating a write for a client that has gone |
-//! | `pushes` `puts` `stream` `entry` | receives files; sends their chunks; files of unknown length; the numbers of this node's pushes |
-//! | `pulls` `view` `sources` | sends files; the formats of the replies; reads from the holders |
-//! | `file_commands` `audits` `node_commands` | stat, list, delete; explain, scrub, rebuild; order, drain, rebalance |
-//! | `json_commands` `new_uploads` `assembly` | labels and folders; begins a client's upload; completes it |
-//! | `reconciler` `fetches` `collector` `readers` `scrubber` | makes this disk match the catalog: fetches chunks, deletes those that no download needs, and verifies them |
-//! | `default_copies` `holders` `copy_counts` `copy_report` `disk_watch` | how many copies a ring keeps; enough copies for a push; what-if and heal; states of copies; faults of this disk |
-//! | `moves` `agenda` `steward` `deputy` | mostly on the log's leader: new holders; which move is next; states of nodes; a leader without a ring |
-//! | `topology` `spread` `chunk_client` `read_windows` `message` | the nodes as this one sees them; their zones; requests to them, and their flow control |
+//! | `component` | routes each input to its machine; only its `flush` knows their order |
+//! | `env` `signal` `config` | what the machines share; their inputs; the settings |
+//! | `topology` | the ring's nodes, and whether they answer |
+//! | `message` `chunk_client` | the messages between members; open requests, their timeouts and flow control |
+//! | **serving clients** | |
+//! | `connections` `keys` `memory` | reads requests and writes replies; checks access keys; shares memory between transfers |
+//! | `pushes` `puts` | receives files; chooses holders and sends them the chunks |
+//! | `pulls` `sources` | sends files; reads blocks from the holders |
+//! | `file_commands` | requests that need only the catalog: stat, list, delete, labels |
+//! | `audits` | requests that examine the real copies: explain, scrub, what-if, heal, rebuild |
+//! | `node_commands` | the order of the nodes, drain, forget, rebalance |
+//! | `guard` | keeps a resent proposal from overwriting a later write |
+//! | **on every node, in the background** | |
+//! | `reconciler` | compares this disk with the catalog |
+//! | `fetches` `collector` | fetches missing chunks; deletes needless ones |
+//! | `disk_health` | scrubs the chunks, and reports the faults of this disk |
+//! | `default_copies` | the replication factor if the operator has chosen none |
+//! | **mostly on the log's leader** | |
+//! | `membership_sync` | keeps the catalog's nodes in line with the log's members |
+//! | `moves` | gives chunks new holders, for repairs, drains and rebalances |
+//! | `acting_leader` | chooses who does this work if the log's leader runs no ring |
 
 mod component;
 mod config;
 pub(super) mod env;
 pub(super) mod signal;
 
-mod caller;
 mod connections;
 mod guard;
 mod keys;
 mod memory;
 
 pub(super) mod default_copies;
-mod entry;
-mod holders;
-mod new_uploads;
 mod pushes;
 mod puts;
-mod stream;
 
-mod agenda;
-mod assembly;
 mod pulls;
 mod sources;
-mod spread;
-mod view;
 
 mod audits;
-mod copy_counts;
-mod copy_report;
 mod file_commands;
-mod json_commands;
 mod node_commands;
 
 mod collector;
-mod disk_watch;
+mod disk_health;
 mod fetches;
-mod readers;
 mod reconciler;
-mod scrubber;
 
-mod deputy;
+mod acting_leader;
+mod membership_sync;
 mod moves;
-mod steward;
 
 mod chunk_client;
 mod message;
-mod read_windows;
 mod topology;
 
-pub use caller::{ConnectionReset, Execute, RingCallError, Talk};
 pub use component::{CheckOwnCopies, MarkNode, MemberStatus, NAME, ReadMemberStatus, RingMember};
 pub use config::Config;
 #[cfg(feature = "lab")]
 pub use config::Mutant;
+pub use connections::{ConnectionReset, Execute, RingCallError, Talk};
 pub use message::Message;
 pub use node_commands::Meeting;

@@ -11,15 +11,13 @@
 //! | two copies share a zone | one of the two | a live node in a zone without a copy |
 //! | `NODE REBALANCE` | those whose holder has more bytes than another node, even after the move | the node with the fewest bytes |
 //!
-//! Without a source or a target, the holders stay. Nothing moves while half of the nodes are away, and a rebalance pauses
-//! while any member is down or full. [`Agenda`] chooses between a repair and a rebalance. Two leaders are harmless: the newer
-//! `Move` of a part outdates the older.
+//! Without a source or a target, the holders stay. Nothing moves while half of the nodes are away, and a rebalance
+//! pauses while any member is down or full. [`Schedule`] chooses between a repair and a rebalance. Two leaders are
+//! harmless: the newer `Move` of a part outdates the older.
 
-use super::agenda::{Agenda, Nodes, Work};
 use super::env::{Env, time_for};
 use super::message::{Fetch, Request};
-use super::signal::{Asker, Decided, Found, Heard, Host};
-use super::spread::spread;
+use super::signal::{Host, NodeAnswer, ProposalResult, QueryResult, Requester};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::component::Zones;
@@ -28,7 +26,8 @@ use crate::service::ring::catalog::{Answer, Command, Extent, NodeState, Outcome,
 use crate::service::ring::chunk_store::StoreError;
 use crate::service::ring::ids::{PartId, PushId};
 use crate::service::ring::netmap::NodeStatus;
-use crate::service::ring::rebalance::{RebalanceState, RebalanceStatus, USUAL_RATE};
+use crate::service::ring::placement::spread_over_zones;
+use crate::service::ring::rebalance::{DEFAULT_RATE, RebalanceState, RebalanceStatus};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -38,10 +37,10 @@ const BATCH: usize = 500;
 /// Pause after a pass that has left work.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// A rebalance ends after so many passes that move something. Each write of a client makes the loads uneven again.
+/// A rebalance ends after this many passes that move something. Each write of a client makes the loads uneven again.
 const MOVING_PASSES_MAX: u8 = 5;
 
-/// A rebalance ends after so many passes in a row in which all moves have failed.
+/// A rebalance ends after this many passes in a row in which all moves have failed.
 const FAILED_PASSES_MAX: u8 = 10;
 
 /// The most extents or copies that each set of [`Moves`] remembers.
@@ -49,7 +48,8 @@ const REMEMBERED_MAX: usize = 10_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Ends the moves of earlier leaders, which keep their targets from collecting and from leaving.
+    /// Cancels the moves of earlier leaders. A pending move keeps its targets from deleting the chunk, and from leaving
+    /// the ring.
     Cancel,
     /// Repairs only the chunks with one reachable copy.
     Urgent,
@@ -57,11 +57,11 @@ enum Kind {
     Rebalance,
 }
 
-/// One look at all extents.
+/// One pass over all extents.
 struct Pass {
     kind: Kind,
     todo: VecDeque<Extent>,
-    /// The push behind which the next page begins; `None` after the last page.
+    /// The push after which the next page begins; `None` after the last page.
     next_page: Option<Option<PushId>>,
     /// The bytes of each member, with the moves of this pass.
     loads: BTreeMap<NodeId, u64>,
@@ -95,27 +95,29 @@ enum Step {
     Saving,
 }
 
-/// See the module.
+/// The current pass, its current batch of moves, and what earlier passes have learned.
 #[derive(Default)]
 pub(super) struct Moves {
     pass: Option<Pass>,
     /// The pass of a rebalance that has made way for a repair.
     interrupted: Option<Pass>,
-    /// Extents whose move has failed in this rebalance. They are tried again, but must not take a node's share.
+    /// Extents whose move has failed in this rebalance. They are tried again, but do not count towards the planned load
+    /// of their targets.
     unmovable: BTreeSet<PushId>,
-    /// Extents that were seen without enough holders during this rebalance. Each interrupts it only once, because some
-    /// cannot be repaired, and each attempt shows them again.
-    short: BTreeSet<PushId>,
-    has_new_short: bool,
+    /// Under-replicated extents that were seen during this rebalance. Each interrupts it only once, because some cannot
+    /// be repaired, and each attempt reports them again.
+    under_replicated: BTreeSet<PushId>,
+    has_new_under_replicated: bool,
     /// Copies that their holders could neither confirm nor replace during a drain, for example on a full disk.
     unfit: BTreeSet<(PartId, NodeId)>,
     step: Step,
     batch: Vec<Planned>,
     /// Numbers the steps, so that late answers to earlier steps are ignored.
     round: u64,
-    agenda: Agenda,
-    /// No pass begins before this time, and no batch before the next one.
-    rests_until: Time,
+    schedule: Schedule,
+    /// No pass begins before this time.
+    paused_until: Time,
+    /// No batch begins before this time, which limits the rate.
     next_batch: Time,
     /// Files and bytes that the status of the rebalance does not count yet.
     unsaved: (u64, u64),
@@ -123,8 +125,9 @@ pub(super) struct Moves {
     moving_passes: u8,
     /// The number of its last passes in which all moves have failed.
     failed_passes: u8,
-    /// The number of passes that have left work. A target that has failed, for example for lack of room, may fail again.
-    setbacks: u64,
+    /// The number of passes that have left work undone. It shifts the choice of targets, because one that has failed,
+    /// for example on a full disk, may fail again.
+    incomplete_passes: u64,
     moved: u64,
 }
 
@@ -140,48 +143,50 @@ impl Moves {
 
     /// Makes the next pass look at all extents, although no node has changed.
     pub(super) fn repair_again(&mut self) {
-        self.agenda.want_repair();
+        self.schedule.want_repair();
     }
 
     /// Asks for the repair of an extent with too few holders or zones.
-    pub(super) fn saw_short_extent(&mut self, push: PushId, lacks_holder: bool) {
+    pub(super) fn saw_under_replicated(&mut self, push: PushId, lacks_holder: bool) {
         self.repair_again();
-        self.has_new_short |= lacks_holder && self.short.len() < REMEMBERED_MAX && self.short.insert(push);
+        self.has_new_under_replicated |=
+            lacks_holder && self.under_replicated.len() < REMEMBERED_MAX && self.under_replicated.insert(push);
     }
 
-    fn asker(&mut self, step: Step) -> Asker {
+    fn requester(&mut self, step: Step) -> Requester {
         (self.step, self.round) = (step, self.round + 1);
-        Asker::Move(self.round, 0)
+        Requester::Move(self.round, 0)
     }
 
-    fn rest(&mut self, now: Time) {
-        (self.pass, self.step, self.rests_until) = (None, Step::Idle, now + PAUSE);
+    fn pause(&mut self, now: Time) {
+        (self.pass, self.step, self.paused_until) = (None, Step::Idle, now + PAUSE);
         self.batch.clear();
         self.repair_again();
     }
 
     pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
-        let is_ordered = env.it.topology.overview().rebalance.state == RebalanceState::Running;
+        let is_ordered = env.shared.topology.overview().rebalance.state == RebalanceState::Running;
         if !is_ordered {
             (self.moving_passes, self.failed_passes, self.interrupted) = (0, 0, None);
             self.unmovable.clear();
-            self.short.clear();
-            self.has_new_short = false;
+            self.under_replicated.clear();
+            self.has_new_under_replicated = false;
         }
-        // A push that has left out a node gets its last copy when that node is back. The rebalance goes on only then too.
-        if self.has_new_short && env.it.topology.present().all(|it| env.takes(it.node)) {
-            self.has_new_short = false;
-            self.agenda.want_repair_now();
+        // A push that has skipped a node can get its last copy only when that node is back. The rebalance is paused
+        // until then too, so the repair waits for all nodes.
+        if self.has_new_under_replicated && env.shared.topology.present().all(|it| env.accepts_chunks(it.node)) {
+            self.has_new_under_replicated = false;
+            self.schedule.want_repair_now();
         }
         let is_stopped = !is_ordered && self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance);
-        if !env.it.leads || is_stopped {
+        if !env.shared.leads || is_stopped {
             *self = Moves { round: self.round + 1, moved: self.moved, ..Moves::default() };
         }
         // A rebalance can take hours. A node that fails or drains meanwhile must neither wait for it, nor get more chunks.
         let gives_way = || match self.step {
-            Step::Idle => self.agenda.is_outdated(&nodes(env)),
+            Step::Idle => self.schedule.is_outdated(&nodes(env)),
             // A target that turns out to be full must not cost the batch its finished copies.
-            Step::Fetching(_) => self.agenda.has_outdated_states(&nodes(env)),
+            Step::Fetching(_) => self.schedule.has_outdated_states(&nodes(env)),
             _ => false,
         };
         if self.pass.take_if(|pass| pass.kind == Kind::Rebalance && gives_way()).is_some() {
@@ -189,25 +194,29 @@ impl Moves {
             (self.step, self.round, self.next_batch) = (Step::Idle, self.round + 1, env.now());
             self.batch.clear();
         }
-        if !env.it.leads || self.step != Step::Idle || env.now() < self.rests_until.max(self.next_batch) {
+        if !env.shared.leads || self.step != Step::Idle || env.now() < self.paused_until.max(self.next_batch) {
             return;
         }
         if self.unsaved != (0, 0) {
             return self.save(None, env);
         }
-        if self.agenda.is_retry_due(env.now()) && self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance) {
+        if self.schedule.is_retry_due(env.now()) && self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance)
+        {
             self.interrupted = self.pass.take();
         }
         if self.pass.is_none() {
             self.pass = self.next_kind(env).map(|kind| {
                 self.interrupted
                     .take_if(|pass| pass.kind == kind)
-                    .unwrap_or_else(|| Pass::new(kind, self.setbacks, env))
+                    .unwrap_or_else(|| Pass::new(kind, self.incomplete_passes, env))
             });
         }
         let Some(pass) = &mut self.pass else { return };
-        let rate =
-            if pass.kind == Kind::Rebalance { env.it.topology.overview().rebalance.rate.max(1) } else { USUAL_RATE };
+        let rate = if pass.kind == Kind::Rebalance {
+            env.shared.topology.overview().rebalance.rate.max(1)
+        } else {
+            DEFAULT_RATE
+        };
         let mut bytes = 0;
         while self.batch.len() < BATCH
             && bytes <= rate / 4
@@ -235,38 +244,38 @@ impl Moves {
             self.next_batch =
                 env.now() + Duration::from_secs_f64(bytes as f64 / rate as f64).min(Duration::from_secs(60));
             let command = Command::Move(self.batch.iter().map(|it| it.change.clone()).collect());
-            env.propose(&command, self.asker(Step::Beginning));
+            env.propose(&command, self.requester(Step::Beginning));
         } else if let Some(after) = pass.next_page.take() {
             let query = if pass.kind == Kind::Cancel { Query::Moves(None) } else { Query::Extents(after) };
-            env.query(query, Consistency::Stale, self.asker(Step::Listing));
+            env.query(query, Consistency::Stale, self.requester(Step::Listing));
         } else {
             self.end_pass(env);
         }
     }
 
     fn next_kind(&mut self, env: &Env<'_, '_, impl Host>) -> Option<Kind> {
-        let (topology, overview) = (&env.it.topology, env.it.topology.overview());
+        let (topology, overview) = (&env.shared.topology, env.shared.topology.overview());
         let nodes: Nodes = nodes(env);
         let away = topology.present().filter(|it| it.state == NodeState::Away).count();
         // A push that had begun before a drain can give the node new chunks.
         let is_draining =
             nodes.iter().any(|(node, state, _)| *state == NodeState::Draining && topology.chunks(*node) > 0);
-        let is_ordered =
-            overview.rebalance.state == RebalanceState::Running && topology.present().all(|it| env.takes(it.node));
+        let is_ordered = overview.rebalance.state == RebalanceState::Running
+            && topology.present().all(|it| env.accepts_chunks(it.node));
         if overview.moves > 0 {
             return Some(Kind::Cancel);
         }
         if 2 * away >= topology.present().count() {
             return None;
         }
-        if self.agenda.is_outdated(&nodes) {
+        if self.schedule.is_outdated(&nodes) {
             self.interrupted = None;
         }
         match is_draining {
-            true => self.agenda.want_repair(),
+            true => self.schedule.want_repair(),
             false => self.unfit.clear(),
         }
-        self.agenda.next(nodes, is_ordered, env.now()).map(|work| match work {
+        self.schedule.next(nodes, is_ordered, env.now()).map(|work| match work {
             Work::Repair => Kind::Urgent,
             Work::Rebalance => Kind::Rebalance,
         })
@@ -275,17 +284,19 @@ impl Moves {
     fn end_pass(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let Some(Pass { kind, left, has_moved, .. }) = self.pass.take() else { return };
         if kind == Kind::Repair {
-            self.agenda.repaired(has_moved, left > 0, env.now());
+            self.schedule.repaired(has_moved, left > 0, env.now());
         } else if kind == Kind::Rebalance {
             self.moving_passes = self.moving_passes.saturating_add(has_moved.into());
             self.failed_passes = if has_moved { 0 } else { self.failed_passes.saturating_add((left > 0).into()) };
         }
         if left > 0 && kind != Kind::Urgent {
-            self.setbacks += 1;
-            self.rest(env.now());
+            self.incomplete_passes += 1;
+            self.pause(env.now());
         }
         match kind {
-            Kind::Urgent => self.pass = Some(Pass { has_moved, ..Pass::new(Kind::Repair, self.setbacks, env) }),
+            Kind::Urgent => {
+                self.pass = Some(Pass { has_moved, ..Pass::new(Kind::Repair, self.incomplete_passes, env) })
+            }
             // Only a pass without a move shows that the loads are even.
             Kind::Rebalance if left > 0 || !has_moved || self.moving_passes >= MOVING_PASSES_MAX => {
                 return self.save(Some(left), env);
@@ -293,26 +304,27 @@ impl Moves {
             _ => {}
         }
         // The next pass must begin with the totals after this one.
-        env.query(Query::Overview, Consistency::Stale, self.asker(Step::Listing));
+        env.query(Query::Overview, Consistency::Stale, self.requester(Step::Listing));
         self.next_batch = self.next_batch.max(env.now() + PAUSE / 20);
     }
 
     /// Stores the progress of the rebalance, and at the end of a pass how many files are `left`.
     fn save(&mut self, left: Option<u64>, env: &mut Env<'_, '_, impl Host>) {
-        let from = env.it.topology.overview().rebalance.clone();
+        let from = env.shared.topology.overview().rebalance.clone();
         if from.state != RebalanceState::Running {
             return self.unsaved = (0, 0);
         }
-        // Writes of clients keep the passes moving, and a move that has failed deserves more attempts than they do.
+        // While clients write, every pass moves something, so the passes need a limit. Failed moves get twice as many
+        // passes.
         let gives_up: bool = self.failed_passes >= FAILED_PASSES_MAX || self.moving_passes >= 2 * MOVING_PASSES_MAX;
         let is_done: bool = left.is_some_and(|left| left == 0 || gives_up);
         let state = if is_done { RebalanceState::Done } else { from.state };
         let (moved, bytes) = (from.moved + self.unsaved.0, from.bytes + self.unsaved.1);
         let to = RebalanceStatus { state, moved, bytes, left: left.unwrap_or(from.left), rate: from.rate };
-        env.propose(&Command::SetRebalance { from, to }, self.asker(Step::Saving));
+        env.propose(&Command::SetRebalance { from, to }, self.requester(Step::Saving));
     }
 
-    pub(super) fn found(&mut self, round: u64, found: Found, env: &mut Env<'_, '_, impl Host>) {
+    pub(super) fn on_query_result(&mut self, round: u64, found: QueryResult, env: &mut Env<'_, '_, impl Host>) {
         if round != self.round {
             return;
         }
@@ -325,19 +337,19 @@ impl Moves {
             (Some(Answer::Moves(page)), _) => {
                 let unchanged =
                     page.rows.into_iter().map(|it| PartMove { part: it.part, to: it.from.clone(), from: it.from });
-                env.propose(&Command::Move(unchanged.collect()), self.asker(Step::Finishing));
+                env.propose(&Command::Move(unchanged.collect()), self.requester(Step::Finishing));
             }
             (Some(_), _) => {}
-            (None, _) => self.rest(env.now()),
+            (None, _) => self.pause(env.now()),
         }
     }
 
-    pub(super) fn decided(&mut self, round: u64, decided: Decided, env: &mut Env<'_, '_, impl Host>) {
+    pub(super) fn on_outcome(&mut self, round: u64, decided: ProposalResult, env: &mut Env<'_, '_, impl Host>) {
         match (self.step, decided) {
             _ if round != self.round => {}
             (Step::Saving, decided) => {
                 self.unsaved = if decided.is_ok() { (0, 0) } else { self.unsaved };
-                env.query(Query::Overview, Consistency::Stale, self.asker(Step::Listing));
+                env.query(Query::Overview, Consistency::Stale, self.requester(Step::Listing));
             }
             (Step::Beginning, Ok((Outcome::Parts(begun), index))) => {
                 self.fetch(&BTreeSet::from_iter(begun), index, env)
@@ -346,25 +358,26 @@ impl Moves {
                 self.count(&BTreeSet::from_iter(moved));
                 self.step = Step::Idle;
             }
-            _ => self.rest(env.now()),
+            _ => self.pause(env.now()),
         }
     }
 
     fn fetch(&mut self, begun: &BTreeSet<PartId>, index: u64, env: &mut Env<'_, '_, impl Host>) {
         let is_rebalance = self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance);
-        let rate = if is_rebalance { env.it.topology.overview().rebalance.rate.max(1) } else { USUAL_RATE };
-        self.asker(Step::Fetching(index));
+        let rate = if is_rebalance { env.shared.topology.overview().rebalance.rate.max(1) } else { DEFAULT_RATE };
+        self.requester(Step::Fetching(index));
         for (at, Planned { change: PartMove { part, from, to }, extent, open, has_begun, .. }) in
             self.batch.iter_mut().enumerate()
         {
             *has_begun = begun.contains(part);
             // The end of a drain promises verified copies, so then the other holders must confirm theirs.
-            let confirms = from.iter().any(|node| env.it.topology.state(*node) == NodeState::Draining);
-            let is_asked =
-                |node: &&NodeId| !from.contains(node) || confirms && env.it.topology.state(**node) == NodeState::Member;
+            let confirms = from.iter().any(|node| env.shared.topology.state(*node) == NodeState::Draining);
+            let is_asked = |node: &&NodeId| {
+                !from.contains(node) || confirms && env.shared.topology.state(**node) == NodeState::Member
+            };
             let bytes = extent.layout.bytes(part.part);
             let is_outdated: bool = have_left(from, env);
-            let others = env.it.topology.ring().into_iter().filter(|node| is_outdated && !from.contains(node));
+            let others = env.shared.topology.ring().into_iter().filter(|node| is_outdated && !from.contains(node));
             let sources: Vec<NodeId> = from.iter().copied().chain(others).collect();
             for node in Vec::from_iter(to.iter().filter(is_asked).filter(|_| *has_begun).copied()) {
                 let fetch = Fetch {
@@ -375,23 +388,23 @@ impl Moves {
                     rate: Some(rate),
                 };
                 let timeout = time_for(bytes) + Duration::from_secs(bytes / rate);
-                env.ask(node, Request::Fetch(fetch), Asker::Move(self.round, at), timeout);
+                env.ask(node, Request::Fetch(fetch), Requester::Move(self.round, at), timeout);
                 *open += 1;
             }
         }
         self.finish(env);
     }
 
-    pub(super) fn heard(
+    pub(super) fn on_answer(
         &mut self,
         (round, at): (u64, usize),
         node: NodeId,
-        heard: &Heard,
+        heard: &NodeAnswer,
         env: &mut Env<'_, '_, impl Host>,
     ) {
         if let Some(planned) = self.batch.get_mut(at).filter(|_| round == self.round) {
             planned.open -= 1;
-            planned.has_failed |= !matches!(heard, Some(Ok(_))) && !planted!(env.it.config.mutant, MovesBlindly);
+            planned.has_failed |= !matches!(heard, Some(Ok(_))) && !planted!(env.shared.config.mutant, MovesBlindly);
             let is_refused = matches!(heard, Some(Err(StoreError::Full | StoreError::TooLarge | StoreError::Disk(_))));
             if is_refused && planned.change.from.contains(&node) && self.unfit.len() < REMEMBERED_MAX {
                 self.unfit.insert((planned.change.part, node));
@@ -406,14 +419,14 @@ impl Moves {
         {
             let parts =
                 self.batch.iter().filter(|it| it.has_begun && !it.has_failed).map(|it| it.change.part).collect();
-            env.propose(&Command::Moved { begun, parts }, self.asker(Step::Finishing));
+            env.propose(&Command::Moved { begun, parts }, self.requester(Step::Finishing));
         }
     }
 
     /// Ends a batch, of which these parts have `moved`.
     fn count(&mut self, moved: &BTreeSet<PartId>) {
         let batch = std::mem::take(&mut self.batch);
-        // A pass that cancels moves reports their parts too, but has no batch.
+        // Go by the batch, not by `moved`: a pass that cancels moves reports their parts too, but has no batch.
         for PartMove { part, from, .. } in batch.iter().map(|it| &it.change).filter(|it| moved.contains(&it.part)) {
             from.iter().for_each(|node| _ = self.unfit.remove(&(*part, *node)));
         }
@@ -428,7 +441,7 @@ impl Moves {
                 self.unmovable.insert(parts[0].extent.push);
             }
             if pass.kind != Kind::Rebalance && done.len() == parts.len() {
-                self.short.remove(&parts[0].extent.push);
+                self.under_replicated.remove(&parts[0].extent.push);
             }
             pass.has_moved |= !done.is_empty();
             self.moved += done.len() as u64;
@@ -442,7 +455,7 @@ impl Moves {
 
 impl Pass {
     fn new(kind: Kind, turn: u64, env: &Env<'_, '_, impl Host>) -> Self {
-        let topology = &env.it.topology;
+        let topology = &env.shared.topology;
         let load = |node| (node, topology.overview().chunks.get(&node).map_or(0, |held| held.bytes));
         let loads = topology.ring().into_iter().map(load).collect();
         Pass { kind, todo: VecDeque::new(), next_page: Some(None), loads, left: 0, has_moved: false, turn }
@@ -459,7 +472,7 @@ impl Pass {
             let id = PartId { push: extent.push, part };
             let is_unfit = |node| unfit.contains(&(id, node));
             let to = match self.kind {
-                Kind::Rebalance => self.balanced(&chunk.holders, extent.layout.bytes(part), &env.it.zones),
+                Kind::Rebalance => self.balanced(&chunk.holders, extent.layout.bytes(part), &env.shared.zones),
                 kind => repaired((&chunk.holders, is_unfit), extent, kind == Kind::Urgent, self.turn, env),
             };
             let change = |to| PartMove { part: id, from: chunk.holders.clone(), to };
@@ -488,14 +501,15 @@ impl Pass {
 }
 
 fn nodes(env: &Env<'_, '_, impl Host>) -> Nodes {
-    env.it.topology.overview().nodes.iter().map(|it| (it.node, it.state, env.takes(it.node))).collect()
+    env.shared.topology.overview().nodes.iter().map(|it| (it.node, it.state, env.accepts_chunks(it.node))).collect()
 }
 
 fn have_left(holders: &[NodeId], env: &Env<'_, '_, impl Host>) -> bool {
-    holders.iter().all(|node| env.it.topology.state(*node) == NodeState::Left)
+    holders.iter().all(|node| env.shared.topology.state(*node) == NodeState::Left)
 }
 
-/// Returns the holders that a chunk should have in today's ring. A holder that `is_unfit` has no intact copy.
+/// Returns the holders that a chunk should have in the current ring, or `None` if they stay. A holder that `is_unfit`
+/// has no intact copy.
 fn repaired(
     (holders, is_unfit): (&[NodeId], impl Fn(NodeId) -> bool),
     extent: &Extent,
@@ -503,7 +517,7 @@ fn repaired(
     turn: u64,
     env: &Env<'_, '_, impl Host>,
 ) -> Option<Vec<NodeId>> {
-    let topology = &env.it.topology;
+    let topology = &env.shared.topology;
     let wanted = topology.present().count().min(extent.copies.into());
     let members = holders.iter().copied().filter(|node| topology.state(*node) == NodeState::Member);
     let (unfit, mut to): (Vec<NodeId>, Vec<NodeId>) = members.partition(|node| is_unfit(*node));
@@ -511,22 +525,112 @@ fn repaired(
     let is_whole = to.len() == holders.len() && to.len() >= wanted;
     // After a rebuild, the catalog may name the holders from before a move. Then the other nodes are asked.
     let has_no_source: bool = reachable == 0 && (only_urgent || !have_left(holders, env));
-    if is_whole && !env.is_crowded(holders) || has_no_source || only_urgent && reachable > 1 {
+    if is_whole && !env.could_spread(holders) || has_no_source || only_urgent && reachable > 1 {
         return None;
     }
     // Each push begins its search at another node, so that the chunks of one node spread over all others.
     let mut ring = Vec::from_iter(topology.present().filter(|it| it.state == NodeState::Member).map(|it| it.node));
-    ring.retain(|node| !holders.contains(node) && env.takes(*node));
+    ring.retain(|node| !holders.contains(node) && env.accepts_chunks(*node));
     let turn: u64 = turn.wrapping_add(extent.push.number);
     let first = (turn as usize).checked_rem(ring.len()).unwrap_or(0);
     ring.rotate_left(first);
     let missing = wanted.saturating_sub(to.len());
     to.extend(ring.iter().take(missing));
-    let mut to = spread(to, &ring, turn, &env.it.zones);
+    let mut to = spread_over_zones(to, &ring, turn, &env.shared.zones);
     // A copy that finds no new place stays where it is.
     let stays = holders.iter().filter(|node| matches!(topology.state(**node), NodeState::Away | NodeState::Draining));
     let missing = wanted.saturating_sub(to.len());
     to.extend(stays.chain(&unfit).take(missing));
     let is_unchanged = to.len() == holders.len() && to.iter().all(|node| holders.contains(node));
     (!to.is_empty() && !is_unchanged).then_some(to)
+}
+
+/// After this many repairs in a row that have moved nothing, a rebalance may go on.
+const STUCK_REPAIRS_MAX: u32 = 3;
+
+/// The first and the longest pause after a repair that has failed.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
+
+/// Each node with its state, and whether it takes chunks.
+type Nodes = Vec<(NodeId, NodeState, bool)>;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Work {
+    Repair,
+    Rebalance,
+}
+
+/// Decides whether the leader's next pass over all extents repairs or rebalances.
+///
+/// Repairs come first. But some chunks cannot be repaired, and each attempt changes the catalog, which triggers the
+/// next attempt. So repairs that keep failing back off, and a rebalance gets its turn between them.
+#[derive(Default)]
+struct Schedule {
+    /// The nodes at the start of the last repair.
+    repaired_for: Nodes,
+    wants_repair: bool,
+    stuck_repairs: u32,
+    /// The earliest time for the next repair, if the last one has failed.
+    retry_at: Option<Time>,
+    last: Option<Work>,
+}
+
+impl Schedule {
+    /// Asks for a repair, although no node has changed.
+    fn want_repair(&mut self) {
+        self.wants_repair = true;
+    }
+
+    /// Asks for a repair that interrupts a rebalance, as a change of the nodes does.
+    fn want_repair_now(&mut self) {
+        self.repaired_for.clear();
+    }
+
+    /// Returns whether the nodes have changed since the last repair began.
+    fn is_outdated(&self, nodes: &Nodes) -> bool {
+        *nodes != self.repaired_for
+    }
+
+    /// Like [`Schedule::is_outdated`], but ignores nodes that have only become full or unresponsive.
+    fn has_outdated_states(&self, nodes: &Nodes) -> bool {
+        nodes.iter().map(|it| (it.0, it.1)).ne(self.repaired_for.iter().map(|it| (it.0, it.1)))
+    }
+
+    /// Returns whether a repair that has failed should be tried again.
+    fn is_retry_due(&self, now: Time) -> bool {
+        self.retry_at.is_some_and(|at| at <= now)
+    }
+
+    /// Returns the work that begins now.
+    fn next(&mut self, nodes: Nodes, may_rebalance: bool, now: Time) -> Option<Work> {
+        // Start over, without the backoff: a node that has changed may have brought a lost part back, or space for a
+        // copy.
+        if self.is_outdated(&nodes) {
+            *self = Schedule { repaired_for: nodes, wants_repair: true, ..Schedule::default() };
+        }
+        if !self.wants_repair {
+            self.stuck_repairs = 0;
+        }
+        let can_rebalance: bool = may_rebalance && (!self.wants_repair || self.stuck_repairs >= STUCK_REPAIRS_MAX);
+        let can_repair: bool = self.wants_repair && self.retry_at.is_none_or(|at| at <= now);
+        let work: Work = match (can_repair, can_rebalance) {
+            (false, false) => return None,
+            (true, true) if self.last == Some(Work::Repair) && self.retry_at.is_none() => Work::Rebalance,
+            (true, _) => Work::Repair,
+            (false, true) => Work::Rebalance,
+        };
+        if work == Work::Repair {
+            (self.wants_repair, self.retry_at) = (false, None);
+        }
+        Some(*self.last.insert(work))
+    }
+
+    /// Takes the result of a whole repair: whether it has moved a part, and whether a move has failed.
+    fn repaired(&mut self, has_moved: bool, has_failed: bool, now: Time) {
+        let doublings: u32 = if has_moved { 0 } else { self.stuck_repairs.min(8) };
+        self.retry_at = has_failed.then_some(now + (RETRY_AFTER * (1 << doublings)).min(RETRY_AFTER_MAX));
+        self.wants_repair |= has_failed;
+        self.stuck_repairs = if has_moved { 0 } else { self.stuck_repairs.saturating_add(1) };
+    }
 }

@@ -10,7 +10,7 @@
 
 use super::env::{Env, TIMEOUT, unavailable};
 use super::message::Request;
-use super::signal::{Asker, ClientId, Decided, Failure, Found, Heard, Host, Signal};
+use super::signal::{ClientId, Failure, Host, NodeAnswer, ProposalResult, QueryResult, Requester, Signal};
 use super::sources::HAS_TIMEOUT;
 use crate::base::error::CallError;
 use crate::base::event::Event;
@@ -27,8 +27,9 @@ use std::time::Duration;
 /// After this time, the client of a drain learns how many parts are left.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A drain answers so long before its caller's deadline. A query that the deadline cuts short would look like a lost majority.
-const LAST_LOOK: Duration = Duration::from_secs(1);
+/// A drain answers this long before its caller's deadline. A query that the deadline cut short would look like a lost
+/// majority.
+const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 /// Time in which an invited node has to become a member.
 const JOINED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,8 +55,8 @@ enum Goal {
     Drain(NodeId),
     Forget(NodeId),
     Rebalance(RebalanceRate),
-    /// Only the reply is left, when this node has read the change.
-    Say(String),
+    /// The change is committed. This reply is sent once the local replica shows it.
+    Reply(String),
     /// The node has left the ring, and is leaving the log.
     Vote(NodeId),
 }
@@ -63,25 +64,26 @@ enum Goal {
 struct Running {
     goal: Goal,
     until: Time,
-    /// The next tick looks at the catalog again.
-    rests: bool,
+    /// Whether the command waits for the next tick to read the catalog again.
+    is_paused: bool,
 }
 
-/// See the module. Each step begins with the newest overview, so a step that another change has overtaken is just repeated.
+/// The running commands. Each step begins with the newest overview, so a step that another change has overtaken is just
+/// repeated.
 #[derive(Default)]
 pub(super) struct NodeCommands(BTreeMap<ClientId, Running>);
 
-fn look(id: ClientId, env: &mut Env<'_, '_, impl Host>) {
-    env.query(Query::Overview, Consistency::Linearizable, Asker::NodeCommand(id));
+fn read_overview(id: ClientId, env: &mut Env<'_, '_, impl Host>) {
+    env.query(Query::Overview, Consistency::Linearizable, Requester::NodeCommand(id));
 }
 
 /// Answers a request from what this node knows. Returns `None` for all other requests.
 pub(super) fn describe(request: &RingRequest, env: &Env<'_, '_, impl Host>) -> Option<RingReply> {
-    let (topology, me) = (&env.it.topology, env.me());
+    let (topology, me) = (&env.shared.topology, env.me());
     Some(match request {
         RingRequest::Ping => "PONG\n".into(),
-        RingRequest::Status => reply::status(&env.it.address, topology.next(me)).into(),
-        RingRequest::Cluster => format!("OK cluster={:016x}\n", env.it.log).into(),
+        RingRequest::Status => reply::status(&env.shared.address, topology.next(me)).into(),
+        RingRequest::Cluster => format!("OK cluster={:016x}\n", env.shared.log).into(),
         RingRequest::Copies => format!("OK wanted={}\n", env.wanted_copies()).into(),
         RingRequest::Netmap { all } => {
             let states = topology.present().map(|it| (topology.port(it.node), env.status(it.node)));
@@ -101,7 +103,7 @@ pub(super) fn describe(request: &RingRequest, env: &Env<'_, '_, impl Host>) -> O
 
 impl NodeCommands {
     pub(super) fn begin(&mut self, id: ClientId, request: RingRequest, env: &mut Env<'_, '_, impl Host>) {
-        let (topology, own) = (&env.it.topology, &env.it.address);
+        let (topology, own) = (&env.shared.topology, &env.shared.address);
         let node =
             |text: &str| topology.named(text).or_else(|| topology.left(text)).ok_or_else(|| topology.unnamed(text));
         let goal = match request {
@@ -109,7 +111,7 @@ impl NodeCommands {
             RingRequest::Forget(address) => node(&address).map(Goal::Forget),
             RingRequest::Rebalance(rate) => Ok(Goal::Rebalance(rate)),
             RingRequest::Next(address) if topology.named(&address).is_some() => Ok(Goal::Next(address)),
-            RingRequest::Next(address) if !env.it.config.may_join => Err(format!(
+            RingRequest::Next(address) if !env.shared.config.may_join => Err(format!(
                 "no node of this ring is at {address} (nothing was changed). A node that was started separately has a ring \
                  of its own: start it with --join {own}"
             )),
@@ -126,86 +128,93 @@ impl NodeCommands {
         match goal {
             Ok(goal) => {
                 let mut until = env.now() + if let Goal::Next(_) = goal { JOINED_TIMEOUT } else { DRAIN_TIMEOUT };
-                if let (Goal::Drain(_), Some(deadline)) = (&goal, env.it.clients.deadline(id)) {
-                    until = until.min(deadline - LAST_LOOK);
+                if let (Goal::Drain(_), Some(deadline)) = (&goal, env.shared.clients.deadline(id)) {
+                    until = until.min(deadline - DEADLINE_MARGIN);
                 }
-                self.0.insert(id, Running { goal, until, rests: false });
-                look(id, env);
+                self.0.insert(id, Running { goal, until, is_paused: false });
+                read_overview(id, env);
             }
-            Err(why) => env.it.clients.answer(id, error(&why)),
+            Err(why) => env.shared.clients.answer(id, error(&why)),
         }
     }
 
     pub(super) fn end(&mut self, id: ClientId, reply: impl Into<RingReply>, env: &mut Env<'_, '_, impl Host>) {
         self.0.remove(&id);
-        env.it.clients.answer(id, reply);
+        env.shared.clients.answer(id, reply);
     }
 
     /// Takes the next step. The topology already has the overview that was `found`.
-    pub(super) fn found(&mut self, id: ClientId, found: &Found, env: &mut Env<'_, '_, impl Host>) {
+    pub(super) fn on_query_result(&mut self, id: ClientId, found: &QueryResult, env: &mut Env<'_, '_, impl Host>) {
         let Some(running) = self.0.get_mut(&id) else { return };
         let reply = match (found, &running.goal) {
-            (_, Goal::Say(text)) => Some(text.clone().into()),
+            (_, Goal::Reply(text)) => Some(text.clone().into()),
             (Some((Answer::Overview(_), _)), _) => running.step(id, env),
             _ => Some(running.unknown()),
         };
         reply.into_iter().for_each(|reply| self.end(id, reply, env));
     }
 
-    pub(super) fn decided(&mut self, id: ClientId, decided: &Decided, env: &mut Env<'_, '_, impl Host>) {
+    pub(super) fn on_outcome(&mut self, id: ClientId, decided: &ProposalResult, env: &mut Env<'_, '_, impl Host>) {
         let Some(running) = self.0.get_mut(&id) else { return };
         match (decided, &running.goal) {
-            (Ok(_), Goal::Next(address)) => running.goal = Goal::Say(format!("OK next={address}\n")),
+            (Ok(_), Goal::Next(address)) => running.goal = Goal::Reply(format!("OK next={address}\n")),
             (Ok(_), Goal::Rebalance(rate)) => {
-                let before = &env.it.topology.overview().rebalance;
-                running.goal = Goal::Say(reply::rebalanced(before.apply_request(*rate).as_ref().unwrap_or(before)));
+                let before = &env.shared.topology.overview().rebalance;
+                running.goal = Goal::Reply(reply::rebalanced(before.apply_request(*rate).as_ref().unwrap_or(before)));
             }
             (Ok(_), _) => {}
-            (Err(Failure::Refused(_)), _) if env.now() < running.until => return running.rests = true,
+            (Err(Failure::Refused(_)), _) if env.now() < running.until => return running.is_paused = true,
             _ => {
                 let reply = running.unknown();
                 return self.end(id, reply, env);
             }
         }
-        look(id, env);
+        read_overview(id, env);
     }
 
     /// Takes the answer of a draining node without chunks. A node that does not answer cannot finish a push.
-    pub(super) fn heard(&mut self, id: ClientId, node: NodeId, heard: &Heard, env: &mut Env<'_, '_, impl Host>) {
+    pub(super) fn on_answer(
+        &mut self,
+        id: ClientId,
+        node: NodeId,
+        heard: &NodeAnswer,
+        env: &mut Env<'_, '_, impl Host>,
+    ) {
         match (self.0.get_mut(&id), heard) {
-            (Some(running), Some(Err(_))) if env.now() < running.until => running.rests = true,
+            (Some(running), Some(Err(_))) if env.now() < running.until => running.is_paused = true,
             (Some(_), Some(Err(_))) => self.end(id, reply::parts_left(1), env),
-            (Some(_), _) => env.propose(&Command::SetNode(node, NodeChange::Drained), Asker::NodeCommand(id)),
+            (Some(_), _) => env.propose(&Command::SetNode(node, NodeChange::Drained), Requester::NodeCommand(id)),
             (None, _) => {}
         }
     }
 
-    /// A replica that applies its own removal answers no call any more. Only its event shows the success.
+    /// Answers the commands that have removed this node itself. A replica that has applied its own removal answers no
+    /// more calls, so only its event shows the success.
     pub(super) fn was_removed(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let me = env.me();
         for (id, _) in self.0.extract_if(.., |_, it| matches!(it.goal, Goal::Vote(node) if node == me)) {
-            env.it.clients.answer(id, "OK\n");
+            env.shared.clients.answer(id, "OK\n");
         }
     }
 
     pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
-        self.0.retain(|id, _| env.it.clients.is_open(*id));
+        self.0.retain(|id, _| env.shared.clients.is_open(*id));
         self.0
             .iter_mut()
-            .filter_map(|(id, it)| std::mem::take(&mut it.rests).then_some(*id))
-            .for_each(|id| look(id, env));
+            .filter_map(|(id, it)| std::mem::take(&mut it.is_paused).then_some(*id))
+            .for_each(|id| read_overview(id, env));
     }
 }
 
 impl Running {
     /// Returns the reply, or starts the next step.
     fn step(&mut self, id: ClientId, env: &mut Env<'_, '_, impl Host>) -> Option<RingReply> {
-        let (topology, has_time) = (&env.it.topology, env.now() < self.until);
+        let (topology, has_time) = (&env.shared.topology, env.now() < self.until);
         let command = match &self.goal {
             Goal::Next(address) => match topology.named(address) {
                 Some(next) => Command::SetNode(env.me(), NodeChange::Precede(next)),
                 None => {
-                    self.rests = true;
+                    self.is_paused = true;
                     let text = format!("{address} did not join this ring within {JOINED_TIMEOUT:?}: its log says why");
                     return (!has_time).then(|| unavailable(&text).into());
                 }
@@ -226,14 +235,15 @@ impl Running {
                 Command::SetRebalance { from, to }
             }
             &(Goal::Drain(node) | Goal::Forget(node)) => return self.remove(id, node, env),
-            Goal::Say(_) | Goal::Vote(_) => return None,
+            Goal::Reply(_) | Goal::Vote(_) => return None,
         };
-        env.propose(&command, Asker::NodeCommand(id));
+        env.propose(&command, Requester::NodeCommand(id));
         None
     }
 
     fn remove(&mut self, id: ClientId, node: NodeId, env: &mut Env<'_, '_, impl Host>) -> Option<RingReply> {
-        let (topology, copies, asker) = (&env.it.topology, env.it.config.copies, Asker::NodeCommand(id));
+        let (topology, copies, requester) =
+            (&env.shared.topology, env.shared.config.copies, Requester::NodeCommand(id));
         let (nodes, parts) = (topology.present().count(), topology.chunks(node));
         match (topology.state(node), &self.goal) {
             (NodeState::Left, _) => {
@@ -243,14 +253,16 @@ impl Running {
             (NodeState::Member | NodeState::Away, _) if nodes <= usize::from(copies) => {
                 return Some(reply::too_few_nodes(nodes, copies).into());
             }
-            (_, Goal::Forget(_)) => env.propose(&Command::SetNode(node, NodeChange::Forget), asker),
-            (NodeState::Member | NodeState::Away, _) => env.propose(&Command::SetNode(node, NodeChange::Drain), asker),
-            _ if parts > 0 && env.now() >= self.until => return Some(reply::parts_left(parts)),
-            _ if parts > 0 => self.rests = true,
-            _ if env.status(node) == NodeStatus::Dead => {
-                env.propose(&Command::SetNode(node, NodeChange::Drained), asker)
+            (_, Goal::Forget(_)) => env.propose(&Command::SetNode(node, NodeChange::Forget), requester),
+            (NodeState::Member | NodeState::Away, _) => {
+                env.propose(&Command::SetNode(node, NodeChange::Drain), requester)
             }
-            _ => env.ask(node, Request::IsSettled, asker, HAS_TIMEOUT),
+            _ if parts > 0 && env.now() >= self.until => return Some(reply::parts_left(parts)),
+            _ if parts > 0 => self.is_paused = true,
+            _ if env.status(node) == NodeStatus::Dead => {
+                env.propose(&Command::SetNode(node, NodeChange::Drained), requester)
+            }
+            _ => env.ask(node, Request::IsSettled, requester, HAS_TIMEOUT),
         }
         None
     }
@@ -268,7 +280,7 @@ impl Running {
 
 fn remove_vote(id: ClientId, node: NodeId, env: &mut Env<'_, '_, impl Host>) {
     let deadline = env.now() + TIMEOUT;
-    if !env.it.config.shares_log {
+    if !env.shared.config.shares_log {
         let reply =
             |done: Result<(), CallError>| done.map_or_else(|_| reply::vote_unknown().into(), |()| "OK\n".into());
         return env.cx.call(RemoveMember { node }, deadline, move |done| Signal::Vote(id, reply(done)));

@@ -5,45 +5,45 @@
 //!   a large file   each holder reserves space -> the body, as puts -> the digests -> Store -> OK
 //! ```
 //!
-//! Until the bytes of a large file flow, a full or silent holder is left out, and the push begins anew. A push that fails
-//! is only settled: each holder deletes its chunks when it sees that in the catalog.
+//! Until the body of a large file begins to flow, a holder that is full or does not answer is replaced, and the push
+//! starts over. A failed push needs no cleanup: the [`PushRegistry`] ends it in the catalog, and each holder that sees
+//! this deletes its chunks.
 //!
-//! A [`Stream`] repeats these steps for each extent. It gathers first, so it knows whether the extent is small.
+//! A [`Stream`] repeats these steps for each extent. It buffers the first bytes, to learn whether the extent is small.
 
 use super::connections::Body;
-use super::entry::Entry;
 use super::env::{Env, TIMEOUT, session_ended, too_many_sessions, unavailable};
-use super::holders;
 use super::memory::{GRANTED_BYTES_MAX, Share};
-use super::new_uploads::NewUploads;
-use super::puts::{Length, Puts, WINDOW};
-use super::signal::{Asker, ClientId, Decided, Failure, Found, Heard, Host};
-use super::stream::Stream;
+use super::puts::{self, Length, Puts, WINDOW};
+use super::signal::{ClientId, Failure, Host, NodeAnswer, ProposalResult, QueryResult, Requester};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::protocol::replicated_log::{Consistency, NO_ROOM};
-use crate::service::ring::catalog::{Answer, Command, Labels, NewFile, Outcome, Query, Refusal};
+use crate::service::ring::catalog::{
+    Answer, Command, Completion, Extent, Labels, NewFile, Outcome, Query, Refusal, Settlement,
+};
 use crate::service::ring::chunk_store::StoreError;
 use crate::service::ring::hashing::Hash;
+use crate::service::ring::ids::PushId;
 use crate::service::ring::name::FileName;
 use crate::service::ring::part_layout::BLOCK_BYTES;
 use crate::service::ring::text::ExpectedVersion;
 use crate::service::ring::text::client_replies::PushReceipt;
-use crate::service::ring::text::json::{LabelledPush, PushTarget};
+use crate::service::ring::text::json::{self, LabelledPush, PushTarget};
 use crate::service::ring::text::reply::{
     ErrorCode, RequestError, RingReply, conflict, error, error_with_code, hex, refused,
 };
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A file of at most so many bytes is received whole before its holders are chosen.
+/// A file of at most this many bytes is received whole before its holders are chosen.
 const SMALL_BYTES: u64 = 256 << 10;
 
-/// A push makes way for waiting transfers after so many bytes, at the latest.
+/// A push makes way for waiting transfers after this many bytes, at the latest.
 const TURN_BYTES: u64 = 8 << 20;
 
-/// A push waits for a second holder only while so much of its time is left.
+/// A push stops waiting for a second holder when only this much of its time is left.
 const TIME_TO_STORE: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,11 +54,15 @@ enum Stage {
     Gathering,
     /// Waits for this node's registration, until this time.
     Placing(Time),
+    /// Waits for the holders to reserve the space.
     Reserving,
+    /// Forwards the body to the holders.
     Streaming,
+    /// Waits for the holders to verify and sync their chunks.
     Sealing,
     /// Waits for the catalog to add an extent of a stream.
     Adding,
+    /// Waits for the catalog to commit the file.
     Storing,
 }
 
@@ -67,31 +71,31 @@ struct Push {
     expected: Option<ExpectedVersion>,
     target: PushTarget,
     stage: Stage,
-    /// The length of the present extent. That of a large extent of a stream is only a limit.
+    /// The length of the current extent. That of a large extent of a stream is only a limit.
     size: u64,
     /// The bytes of a small extent.
     body: Vec<u8>,
     stream: Option<Box<Stream>>,
-    /// The present attempt.
+    /// The current attempt.
     puts: Option<Puts>,
     root: Hash,
     /// The number of parts that are sealed, and the fewest holders of any.
     parts: u64,
     copies: u64,
-    /// Nodes that failed to store a chunk of the present extent.
+    /// Nodes that failed to store a chunk of the current extent.
     avoided: BTreeSet<NodeId>,
-    /// Why the last of these nodes could not.
+    /// The error of the last of these nodes.
     last_error: Option<RequestError>,
     /// Since when the push runs while other transfers wait for memory, and how many bytes its extent lacked then.
-    crowded_since: Option<(Time, u64)>,
+    contended_since: Option<(Time, u64)>,
 }
 
-/// See the module.
+/// The running pushes.
 #[derive(Default)]
 pub(super) struct Pushes {
     all: BTreeMap<ClientId, Push>,
     new_uploads: NewUploads,
-    entry: Entry,
+    registry: PushRegistry,
 }
 
 type Step = Result<(), RequestError>;
@@ -101,24 +105,24 @@ impl Pushes {
         self.all.len()
     }
 
-    /// Begins a push, without a size of a stream.
+    /// Begins a push. Without a size, it is a stream.
     pub(super) fn begin(
         &mut self,
         id: ClientId,
         LabelledPush { name, size, expected, target }: LabelledPush,
         env: &mut Env<'_, '_, impl Host>,
     ) {
-        let size_max = env.it.config.size_max;
+        let size_max = env.shared.config.size_max;
         if size.is_some_and(|size| size > size_max) {
             let text = format!("invalid size for FILE PUSH: at most {size_max} bytes are allowed");
-            return env.it.clients.answer(id, error(&text));
+            return env.shared.clients.answer(id, error(&text));
         }
         let mut push = Push {
             name,
             expected,
             target,
             stage: Stage::Looking,
-            size: size.unwrap_or(env.it.config.extent_bytes),
+            size: size.unwrap_or(env.shared.config.extent_bytes),
             body: Vec::new(),
             stream: size.is_none().then(Box::default),
             puts: None,
@@ -127,14 +131,15 @@ impl Pushes {
             copies: u64::MAX,
             avoided: BTreeSet::new(),
             last_error: None,
-            crowded_since: None,
+            contended_since: None,
         };
         if let PushTarget::Part(upload, _) = push.target {
-            // The client's rights were checked for the name, but the command takes only the id.
+            // The client's rights were checked for the name, but the command takes only the id. So first check that the
+            // upload belongs to that name.
             let query = Query::Parts { upload, name: push.name.clone(), after: 0, limit: 0 };
-            env.query(query, Consistency::Linearizable, Asker::Push(id, 0, 0));
+            env.query(query, Consistency::Linearizable, Requester::Push(id, 0, 0));
         } else if expected.is_some() && push.size > SMALL_BYTES {
-            env.query(Query::File(push.name.clone()), Consistency::Linearizable, Asker::Push(id, 0, 0));
+            env.query(Query::File(push.name.clone()), Consistency::Linearizable, Requester::Push(id, 0, 0));
         } else {
             push.stage = push.first_stage(env.now());
         }
@@ -150,17 +155,17 @@ impl Pushes {
         env: &mut Env<'_, '_, impl Host>,
     ) {
         self.new_uploads.add(id, name, labels, env.now());
-        self.new_uploads.advance(&mut self.entry, env);
+        self.new_uploads.advance(&mut self.registry, env);
     }
 
     /// Takes the outcome of the command that begins the upload with this number.
-    pub(super) fn upload_decided(
+    pub(super) fn on_upload_outcome(
         &mut self,
-        asker: (ClientId, u64),
-        decided: Decided,
+        requester: (ClientId, u64),
+        decided: ProposalResult,
         env: &mut Env<'_, '_, impl Host>,
     ) {
-        NewUploads::decided(asker, decided, &mut self.entry, env);
+        NewUploads::on_outcome(requester, decided, &mut self.registry, env);
     }
 
     /// Continues a push as far as possible.
@@ -173,11 +178,11 @@ impl Pushes {
         &mut self,
         id: ClientId,
         env: &mut Env<'_, '_, C>,
-        change: impl FnOnce(&mut Push, &mut Entry, &mut Env<'_, '_, C>) -> Step,
+        change: impl FnOnce(&mut Push, &mut PushRegistry, &mut Env<'_, '_, C>) -> Step,
     ) {
         let Some(push) = self.all.get_mut(&id) else { return };
-        let step = match env.it.clients.is_open(id) {
-            true => change(push, &mut self.entry, env).and_then(|()| push.advance(id, &mut self.entry, env)),
+        let step = match env.shared.clients.is_open(id) {
+            true => change(push, &mut self.registry, env).and_then(|()| push.advance(id, &mut self.registry, env)),
             false => Err(error("the client is gone")),
         };
         if let Err(why) = step {
@@ -187,16 +192,17 @@ impl Pushes {
 
     fn end(&mut self, id: ClientId, reply: RingReply, is_settled: bool, env: &mut Env<'_, '_, impl Host>) {
         if let Some(Push { puts, stream, .. }) = self.all.remove(&id) {
-            // The client may have less patience than the puts.
+            // The client may give up before a put times out. Remember the slow holders anyway, so that its retry avoids
+            // them.
             puts.iter().for_each(|puts| note_stalling(puts, env));
-            puts.into_iter().for_each(|puts| self.entry.end(puts.extent().push.number, is_settled));
-            stream.and_then(|it| it.upload()).into_iter().for_each(|upload| self.entry.end(upload.number, false));
+            puts.into_iter().for_each(|puts| self.registry.end(puts.extent().push.number, is_settled));
+            stream.and_then(|it| it.upload()).into_iter().for_each(|upload| self.registry.end(upload.number, false));
         }
-        env.it.memory.release(id);
-        env.it.clients.answer(id, reply);
+        env.shared.memory.release(id);
+        env.shared.clients.answer(id, reply);
     }
 
-    pub(super) fn found(&mut self, id: ClientId, found: Found, env: &mut Env<'_, '_, impl Host>) {
+    pub(super) fn on_query_result(&mut self, id: ClientId, found: QueryResult, env: &mut Env<'_, '_, impl Host>) {
         self.step(id, env, |push, _, env| {
             push.stage = push.first_stage(env.now());
             match found {
@@ -211,17 +217,17 @@ impl Pushes {
     }
 
     /// Takes a holder's answer to a put of the attempt `number`, whose bytes end at `end`.
-    pub(super) fn heard(
+    pub(super) fn on_answer(
         &mut self,
         (id, number, end): (ClientId, u64, u64),
         node: NodeId,
-        heard: Heard,
+        heard: NodeAnswer,
         env: &mut Env<'_, '_, impl Host>,
     ) {
-        self.step(id, env, |push, entry, env| {
+        self.step(id, env, |push, registry, env| {
             let Some(puts) = push.puts.as_mut().filter(|it| it.extent().push.number == number) else { return Ok(()) };
             let (port, has_choice) = (
-                |env: &Env<'_, '_, _>| env.it.topology.port(node),
+                |env: &Env<'_, '_, _>| env.shared.topology.port(node),
                 push.size <= SMALL_BYTES || push.stage == Stage::Reserving,
             );
             let (why, is_left_out) = match heard {
@@ -232,11 +238,11 @@ impl Pushes {
                 // The rest of a stream may be much shorter than its limit.
                 Some(Err(StoreError::TooLarge)) if push.stream.is_some() && push.size / 4 > SMALL_BYTES => {
                     push.size /= 4;
-                    push.place_again(entry, env.now());
+                    push.place_again(registry, env.now());
                     return Ok(());
                 }
                 Some(Err(StoreError::Full)) => {
-                    env.it.topology.is_full(node, env.cx.now());
+                    env.shared.topology.mark_full(node, env.cx.now());
                     let text = format!("the disk of node {} is full: nothing was stored", port(env));
                     (error_with_code(ErrorCode::Full, &text), true)
                 }
@@ -245,7 +251,7 @@ impl Pushes {
                     (error_with_code(ErrorCode::Full, &text), true)
                 }
                 Some(Err(refusal @ StoreError::Disk(_))) => {
-                    env.it.topology.has_failed(node, env.cx.now());
+                    env.shared.topology.mark_failing(node, env.cx.now());
                     log::warn!(target: "nodewright::ring", "node {} cannot store a part: {refusal}", port(env));
                     (unavailable(&format!("node {}: {refusal}: nothing was stored", port(env))), true)
                 }
@@ -258,7 +264,7 @@ impl Pushes {
                     note_stalling(puts, env);
                     let text =
                         format!("node {} has stopped or does not answer: nothing was stored, try again", port(env));
-                    (unavailable(&text), !env.takes(node))
+                    (unavailable(&text), !env.accepts_chunks(node))
                 }
             };
             push.avoided.insert(node);
@@ -267,19 +273,25 @@ impl Pushes {
                 return Err(why);
             }
             push.last_error = Some(why);
-            push.place_again(entry, env.now());
+            push.place_again(registry, env.now());
             Ok(())
         });
     }
 
     /// Takes the outcome of the command that ends the push with this `number`, or completes its upload.
-    pub(super) fn decided(&mut self, id: ClientId, number: u64, decided: Decided, env: &mut Env<'_, '_, impl Host>) {
+    pub(super) fn on_outcome(
+        &mut self,
+        id: ClientId,
+        number: u64,
+        decided: ProposalResult,
+        env: &mut Env<'_, '_, impl Host>,
+    ) {
         let Some(push) = self.all.get(&id) else { return };
         let is_settled = matches!(decided, Ok(_) | Err(Failure::Refused(_)));
         let reply = match decided {
             Ok(_) if push.stage == Stage::Adding => {
-                return self.step(id, env, |push, entry, env| {
-                    entry.end(number, true);
+                return self.step(id, env, |push, registry, env| {
+                    registry.end(number, true);
                     push.begin_next_extent(env);
                     Ok(())
                 });
@@ -291,10 +303,10 @@ impl Pushes {
                 // A part has no version.
                 version: if let Outcome::Version(version) = outcome { version } else { 0 },
                 copies: push.copies,
-                durability: env.it.config.durability,
+                durability: env.shared.config.durability,
             }),
             Err(Failure::Refused(Refusal::PushEnded)) => {
-                self.entry.was_revoked(number);
+                self.registry.was_revoked(number);
                 aborted().into()
             }
             Err(Failure::Refused(Refusal::NoUpload)) if push.stream.is_some() => aborted().into(),
@@ -303,7 +315,7 @@ impl Pushes {
             Err(Failure::SessionEnded) => session_ended().into(),
             Err(Failure::TooManySessions) => too_many_sessions().into(),
             Err(Failure::NoRoom) => error_with_code(ErrorCode::Full, &format!("{NO_ROOM} (nothing was stored)")).into(),
-            // Whatever became of an extent, the upload ends.
+            // Even if the extent of a stream was added, its upload ends with this push. So nothing is stored.
             Err(failure) if failure == Failure::NotDone || push.stage == Stage::Adding => {
                 unavailable("no quorum: nothing was stored").into()
             }
@@ -313,27 +325,27 @@ impl Pushes {
     }
 
     /// Takes the outcome of this node's registration from the number `first` on.
-    pub(super) fn registered(&mut self, first: u64, decided: &Decided, env: &mut Env<'_, '_, impl Host>) {
-        self.entry.registered(first, decided);
+    pub(super) fn registered(&mut self, first: u64, decided: &ProposalResult, env: &mut Env<'_, '_, impl Host>) {
+        self.registry.registered(first, decided);
         if decided.is_ok() {
-            self.all.keys().for_each(|id| env.it.clients.wake(*id));
-            self.new_uploads.advance(&mut self.entry, env);
+            self.all.keys().for_each(|id| env.shared.clients.wake(*id));
+            self.new_uploads.advance(&mut self.registry, env);
         }
     }
 
-    pub(super) fn settled(&mut self, decided: &Decided) {
-        self.entry.settled(decided);
+    pub(super) fn settled(&mut self, decided: &ProposalResult) {
+        self.registry.settled(decided);
     }
 
     pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
-        self.entry.tick(env);
-        self.new_uploads.advance(&mut self.entry, env);
+        self.registry.tick(env);
+        self.new_uploads.advance(&mut self.registry, env);
         for (id, push) in &self.all {
-            let is_idle = push.puts.as_ref().is_none_or(Puts::is_answered) && env.it.clients.credit(*id) > 0;
+            let is_idle = push.puts.as_ref().is_none_or(Puts::is_answered) && env.shared.clients.credit(*id) > 0;
             match push.stage {
-                Stage::Placing(_) => env.it.clients.wake(*id),
-                Stage::Streaming | Stage::Gathering if is_idle && env.it.memory.is_contended(*id) => {
-                    env.it.memory.release(*id)
+                Stage::Placing(_) => env.shared.clients.wake(*id),
+                Stage::Streaming | Stage::Gathering if is_idle && env.shared.memory.is_contended(*id) => {
+                    env.shared.memory.release(*id)
                 }
                 _ => {}
             }
@@ -343,13 +355,13 @@ impl Pushes {
 
 /// Returns whether the ring is so new that this node knows no member yet, not even itself.
 fn awaits_first_node(env: &Env<'_, '_, impl Host>) -> bool {
-    env.it.topology.overview().nodes.is_empty() && !planted!(env.it.config.mutant, PlacesAtOnce)
+    env.shared.topology.overview().nodes.is_empty() && !planted!(env.shared.config.mutant, PlacesAtOnce)
 }
 
 fn note_stalling(puts: &Puts, env: &mut Env<'_, '_, impl Host>) {
     for node in puts.stalling(env.cx.now()) {
-        log::warn!(target: "nodewright::ring", "node {} is slow to store a part", env.it.topology.port(node));
-        env.it.topology.has_failed(node, env.cx.now());
+        log::warn!(target: "nodewright::ring", "node {} is slow to store a part", env.shared.topology.port(node));
+        env.shared.topology.mark_failing(node, env.cx.now());
     }
 }
 
@@ -367,23 +379,23 @@ impl Push {
     }
 
     fn awaits_holder(&self, id: ClientId, until: Time, env: &Env<'_, '_, impl Host>) -> bool {
-        let until = env.it.clients.deadline(id).map_or(until, |own| own.min(until));
-        env.now() + TIME_TO_STORE < until && holders::is_worth_waiting(&self.avoided, env)
+        let until = env.shared.clients.deadline(id).map_or(until, |own| own.min(until));
+        env.now() + TIME_TO_STORE < until && puts::may_get_more_holders(&self.avoided, env)
     }
 
-    /// Gives the present attempt up.
-    fn place_again(&mut self, entry: &mut Entry, now: Time) {
-        self.puts.take().into_iter().for_each(|puts| entry.end(puts.extent().push.number, false));
+    /// Gives the current attempt up.
+    fn place_again(&mut self, registry: &mut PushRegistry, now: Time) {
+        self.puts.take().into_iter().for_each(|puts| registry.end(puts.extent().push.number, false));
         self.stage = Stage::Placing(now + TIMEOUT);
     }
 
     fn begin_next_extent(&mut self, env: &Env<'_, '_, impl Host>) {
-        self.size = self.stream.as_ref().map_or(0, |stream| stream.extent_bytes(env.it.config.extent_bytes));
+        self.size = self.stream.as_ref().map_or(0, |stream| stream.extent_bytes(env.shared.config.extent_bytes));
         (self.stage, self.puts, self.body) = (Stage::Gathering, None, Vec::new());
         self.avoided.clear();
     }
 
-    fn advance(&mut self, id: ClientId, entry: &mut Entry, env: &mut Env<'_, '_, impl Host>) -> Step {
+    fn advance(&mut self, id: ClientId, registry: &mut PushRegistry, env: &mut Env<'_, '_, impl Host>) -> Step {
         loop {
             let is_answered = self.puts.as_ref().is_some_and(Puts::is_answered);
             let stage = self.stage;
@@ -393,26 +405,26 @@ impl Push {
                 }
                 Stage::Placing(until) if env.now() < until && awaits_first_node(env) => return Ok(()),
                 Stage::Placing(until) if self.awaits_holder(id, until, env) => return Ok(()),
-                Stage::Placing(until) => match entry.begin(env) {
-                    Some(begun) => self.place(id, begun, env).inspect_err(|_| entry.end(begun.0, false))?,
+                Stage::Placing(until) => match registry.begin(env) {
+                    Some(begun) => self.place(id, begun, env).inspect_err(|_| registry.end(begun.0, false))?,
                     None if env.now() < until => return Ok(()),
                     None => return Err(unavailable("no quorum: nothing was stored")),
                 },
                 Stage::Reserving if is_answered => Stage::Streaming,
                 Stage::Streaming if self.receive(id, env)? => self.seal(None, env)?,
-                Stage::Sealing if is_answered => self.store(id, entry, env).ok_or_else(aborted)?,
+                Stage::Sealing if is_answered => self.store(id, registry, env).ok_or_else(aborted)?,
                 _ => return Ok(()),
             };
         }
     }
 
     fn has_had_its_turn(&mut self, id: ClientId, env: &Env<'_, '_, impl Host>) -> bool {
-        let is_crowded =
-            self.stage == Stage::Streaming && env.it.memory.is_contended(id) && env.it.memory.is_running(id);
+        let is_contended =
+            self.stage == Stage::Streaming && env.shared.memory.is_contended(id) && env.shared.memory.is_running(id);
         let left = self.puts.as_ref().map_or(0, Puts::left);
-        self.crowded_since = is_crowded.then(|| self.crowded_since.unwrap_or((env.now(), left)));
-        self.crowded_since.is_some_and(|(since, before)| {
-            env.now().since(since) >= env.it.memory.patience(id) || before >= left + TURN_BYTES
+        self.contended_since = is_contended.then(|| self.contended_since.unwrap_or((env.now(), left)));
+        self.contended_since.is_some_and(|(since, before)| {
+            env.now().since(since) >= env.shared.memory.time_slice(id) || before >= left + TURN_BYTES
         })
     }
 
@@ -422,7 +434,8 @@ impl Push {
             let under_way = self.puts.as_ref().map_or(0, Puts::under_way);
             let is_exhausted = self.stream.as_ref().is_some_and(|stream| stream.is_exhausted());
             let has_all = self.puts.as_ref().is_some_and(|puts| puts.left() == 0 || is_exhausted);
-            // A client inside the process has sent everything, and needs no credit.
+            // Check the window here too: a client inside the process has handed over all bytes at once, so credit does
+            // not slow it down.
             if under_way >= WINDOW || has_all && under_way > 0 {
                 return Ok(false);
             }
@@ -430,13 +443,13 @@ impl Push {
                 if under_way > 0 {
                     return Ok(false);
                 }
-                env.it.memory.release(id);
-                self.crowded_since = None;
+                env.shared.memory.release(id);
+                self.contended_since = None;
             }
             // A suspended push needs memory again only when its client has used its credit.
-            let may_wait = env.it.clients.credit(id) > 0 && !env.it.memory.is_running(id);
-            let runs = !may_wait && env.it.memory.admit(id, Share::of_push(self.size), self.size);
-            let room = WINDOW.min(env.it.memory.bytes_for(id)).saturating_sub(under_way).min(GRANTED_BYTES_MAX);
+            let may_wait = env.shared.clients.credit(id) > 0 && !env.shared.memory.is_running(id);
+            let runs = !may_wait && env.shared.memory.admit(id, Share::of_push(self.size), self.size);
+            let room = WINDOW.min(env.shared.memory.bytes_for(id)).saturating_sub(under_way).min(GRANTED_BYTES_MAX);
             let room = if runs { room } else { 0 };
             if let Some(stream) = &mut self.stream {
                 stream.fill(id, room, env)?;
@@ -454,7 +467,7 @@ impl Push {
                 }
                 continue;
             }
-            match (env.it.clients.body(id, room), &mut self.puts) {
+            match (env.shared.clients.body(id, room), &mut self.puts) {
                 (Body::Bytes(bytes), None) => self.body.extend_from_slice(&bytes),
                 (Body::Bytes(bytes), Some(puts)) => puts.forward(bytes, env),
                 (Body::End, _) => return Ok(true),
@@ -473,7 +486,7 @@ impl Push {
         begun: (u64, u64),
         env: &mut Env<'_, '_, impl Host>,
     ) -> Result<Stage, RequestError> {
-        let ring = holders::choose(&self.avoided, self.last_error.take(), env)?;
+        let ring = puts::choose_holders(&self.avoided, self.last_error.take(), env)?;
         let is_small = self.size <= SMALL_BYTES;
         let length = match (&self.stream, &self.target) {
             (Some(_), _) if !is_small => Length::AtMost,
@@ -501,17 +514,17 @@ impl Push {
     }
 
     /// Gives the sealed extent to the catalog. Returns `None` if this node's pushes were revoked.
-    fn store(&mut self, id: ClientId, entry: &mut Entry, env: &mut Env<'_, '_, impl Host>) -> Option<Stage> {
+    fn store(&mut self, id: ClientId, registry: &mut PushRegistry, env: &mut Env<'_, '_, impl Host>) -> Option<Stage> {
         let extent = self.puts.as_ref()?.extent().clone();
         let number = extent.push.number;
         self.parts += extent.chunks.len() as u64;
         self.copies = extent.chunks.iter().map(|chunk| chunk.holders.len() as u64).fold(self.copies, u64::min);
         let (command, stage) = match &mut self.stream {
             Some(stream) if stream.upload().is_some() || !stream.is_exhausted() => {
-                (stream.add((&self.name, extent), entry, env)?, Stage::Adding)
+                (stream.add((&self.name, extent), registry, env)?, Stage::Adding)
             }
             _ => {
-                let (file, settlement) = (self.file(id, env), entry.settlement(number));
+                let (file, settlement) = (self.file(id, env), registry.settlement(number));
                 let command = match self.target.clone() {
                     PushTarget::File => Command::Store { file, extent, settlement },
                     PushTarget::InFolder(folder) => Command::StoreIn { folder, file, extent, settlement },
@@ -522,20 +535,245 @@ impl Push {
                 (command, Stage::Storing)
             }
         };
-        env.propose(&command, Asker::Push(id, number, 0));
+        env.propose(&command, Requester::Push(id, number, 0));
         Some(stage)
     }
 
     /// Completes the upload of a stream, if all its bytes are in extents.
     fn complete(&self, id: ClientId, env: &mut Env<'_, '_, impl Host>) -> Option<Stage> {
         let stream = self.stream.as_ref().filter(|_| self.size == 0)?;
-        env.propose(&stream.complete(self.file(id, env))?, Asker::Push(id, stream.upload()?.number, 0));
+        env.propose(&stream.complete(self.file(id, env))?, Requester::Push(id, stream.upload()?.number, 0));
         Some(Stage::Storing)
     }
 
+    /// Returns the metadata with which the file is stored.
     fn file(&self, id: ClientId, env: &Env<'_, '_, impl Host>) -> NewFile {
         let (name, labels, mtime_ms, undo_ms) =
-            (self.name.clone(), env.it.clients.labels(id), env.wall_ms(), env.undo_ms());
+            (self.name.clone(), env.shared.clients.labels(id), env.wall_ms(), env.undo_ms());
         NewFile { name, root: self.root(), mtime_ms, labels, expected: self.expected, undo_ms }
+    }
+}
+
+/// The length of extents doubles after this many, so that the catalog's limit of 10,000 extents is enough for any disk.
+const DOUBLES_AFTER: usize = 100;
+const DOUBLINGS_MAX: usize = 12;
+
+/// A file of unknown length. It is stored as a series of extents, and becomes visible only with its last frame.
+///
+/// If it ends within its first extent, one `Store` is enough. A longer one takes `BeginUpload`, an `AddExtent` for each
+/// extent, and `CompleteUpload`. That upload follows an open push of this node, so it ends when the push is settled or
+/// revoked.
+#[derive(Default)]
+struct Stream {
+    /// Bytes that no extent has taken yet. Joining the frames keeps tiny ones from costing a put each.
+    buffer: BytesMut,
+    has_ended: bool,
+    all: blake3::Hasher,
+    upload: Option<PushId>,
+    extents: Vec<PushId>,
+}
+
+impl Stream {
+    /// Takes what the client has sent, and lets it send until `room` bytes wait.
+    ///
+    /// # Errors
+    /// The stream is broken or too long.
+    fn fill(&mut self, id: ClientId, room: u64, env: &mut Env<'_, '_, impl Host>) -> Result<(), RequestError> {
+        while !self.has_ended && self.waiting() <= GRANTED_BYTES_MAX {
+            match env.shared.clients.body(id, room.saturating_sub(self.waiting())) {
+                Body::Bytes(bytes) => {
+                    self.buffer.extend_from_slice(&bytes);
+                    self.all.update(&bytes);
+                }
+                Body::End => self.has_ended = true,
+                Body::Broken if planted!(env.shared.config.mutant, StoresBrokenStream) => self.has_ended = true,
+                Body::Broken => {
+                    return Err(error("the stream ended before a frame of the length 0: nothing was stored"));
+                }
+                Body::Invalid(why) => return Err(error(&why)),
+                Body::Later => break,
+            }
+        }
+        match env.shared.config.size_max {
+            most if self.size() > most => Err(error(&format!("at most {most} bytes are allowed: nothing was stored"))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns how many bytes [`Stream::take`] can return now.
+    fn waiting(&self) -> u64 {
+        self.buffer.len() as u64
+    }
+
+    fn take(&mut self, bytes_max: u64) -> Bytes {
+        self.buffer.split_to(self.waiting().min(bytes_max) as usize).freeze()
+    }
+
+    /// Returns whether the last frame has arrived.
+    fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Returns whether all bytes of the file were taken.
+    fn is_exhausted(&self) -> bool {
+        self.has_ended && self.buffer.is_empty()
+    }
+
+    /// Returns the number of bytes so far.
+    fn size(&self) -> u64 {
+        self.all.count()
+    }
+
+    fn root(&self) -> Hash {
+        self.all.finalize().into()
+    }
+
+    /// Returns the longest next extent, if the first ones have `first_bytes`.
+    fn extent_bytes(&self, first_bytes: u64) -> u64 {
+        first_bytes << (self.extents.len() / DOUBLES_AFTER).min(DOUBLINGS_MAX)
+    }
+
+    /// Returns the open push that the upload follows. There is none before the first extent is added.
+    fn upload(&self) -> Option<PushId> {
+        self.upload
+    }
+
+    /// Returns the command that adds an extent, or `None` if this node's pushes were revoked.
+    fn add(
+        &mut self,
+        (name, extent): (&FileName, Extent),
+        registry: &mut PushRegistry,
+        env: &mut Env<'_, '_, impl Host>,
+    ) -> Option<Command> {
+        if self.upload.is_none() {
+            let id = *self.upload.insert(PushId { number: registry.begin(env)?.0, ..extent.push });
+            // The log keeps the order of this node's commands. If this one fails, so does the next.
+            let begin = Command::BeginUpload { id, name: name.clone(), labels: Labels::default(), follows_push: true };
+            env.propose(&begin, Requester::Nobody);
+        }
+        self.extents.push(extent.push);
+        let (number, settlement) = (self.extents.len() as u16, registry.settlement(extent.push.number));
+        Some(Command::AddExtent { upload: self.upload?, number, tag: None, extent, settlement })
+    }
+
+    /// Returns the command that makes a file of all extents.
+    fn complete(&self, file: NewFile) -> Option<Command> {
+        Some(Command::CompleteUpload(Completion { upload: self.upload?, pushes: self.extents.clone(), file }))
+    }
+}
+
+/// Begins multipart uploads, whose parts the client sends itself. Such an upload takes its id from a push of this node,
+/// but outlives that push.
+#[derive(Default)]
+struct NewUploads {
+    /// The requests that wait for this node's registration, each with the end of its wait.
+    waiting: Vec<(ClientId, FileName, Labels, Time)>,
+}
+
+impl NewUploads {
+    fn add(&mut self, id: ClientId, name: FileName, labels: Labels, now: Time) {
+        self.waiting.push((id, name, labels, now + TIMEOUT));
+    }
+
+    fn advance(&mut self, registry: &mut PushRegistry, env: &mut Env<'_, '_, impl Host>) {
+        self.waiting.retain(|(id, ..)| env.shared.clients.is_open(*id));
+        for (id, name, labels, until) in std::mem::take(&mut self.waiting) {
+            match registry.begin(env) {
+                Some((number, _)) => {
+                    let upload = PushId { incarnation: env.cx.me(), number };
+                    let command = Command::BeginUpload { id: upload, name, labels, follows_push: false };
+                    env.propose(&command, Requester::NewUpload(id, number));
+                }
+                None if env.now() < until => self.waiting.push((id, name, labels, until)),
+                None => env.shared.clients.answer(id, unavailable("no quorum: nothing was done")),
+            }
+        }
+    }
+
+    /// Takes the outcome of the `BeginUpload` with this number.
+    fn on_outcome(
+        (id, number): (ClientId, u64),
+        decided: ProposalResult,
+        registry: &mut PushRegistry,
+        env: &mut Env<'_, '_, impl Host>,
+    ) {
+        registry.end(number, false);
+        if decided == Err(Failure::Refused(Refusal::PushEnded)) {
+            registry.was_revoked(number);
+        }
+        let reply: RingReply = match decided {
+            Ok(_) => json::end_line(&PushId { incarnation: env.cx.me(), number }).into(),
+            Err(Failure::Refused(why)) => refused(&why).into(),
+            Err(Failure::NotDone) => unavailable("no quorum: nothing was done").into(),
+            Err(_) => unavailable("no quorum: it is not known whether the upload has begun").into(),
+        };
+        env.shared.clients.answer(id, reply);
+    }
+}
+
+/// Numbers the pushes for which this node is the entry node, and tells the catalog which of them are still open.
+#[derive(Default)]
+struct PushRegistry {
+    numbered: u64,
+    running: BTreeSet<u64>,
+    /// The index of the `Register` in force, and its first number.
+    registered: Option<(u64, u64)>,
+    is_registering: bool,
+    /// Whether a push has ended that the catalog may still count as open.
+    is_unsettled: bool,
+    is_settling: bool,
+}
+
+impl PushRegistry {
+    /// Returns the number of a new push, and the log index that justifies its chunks. Returns `None` until this node is
+    /// registered, and starts the registration if needed.
+    fn begin(&mut self, env: &mut Env<'_, '_, impl Host>) -> Option<(u64, u64)> {
+        let Some((since, _)) = self.registered.filter(|_| env.shared.log != 0) else {
+            if self.registered.is_none() && !std::mem::replace(&mut self.is_registering, true) {
+                let first = self.numbered + 1;
+                env.propose(&Command::Register { entry: env.cx.me(), first }, Requester::Registration(first));
+            }
+            return None;
+        };
+        self.numbered += 1;
+        self.running.insert(self.numbered);
+        Some((self.numbered, since))
+    }
+
+    fn registered(&mut self, first: u64, decided: &ProposalResult) {
+        self.is_registering = false;
+        self.registered = decided.as_ref().ok().map(|(_, index)| (*index, first));
+    }
+
+    /// Notes that the catalog has refused this push as ended, because the leader took this node for dead. The next push
+    /// registers the node again.
+    fn was_revoked(&mut self, number: u64) {
+        self.registered.take_if(|(_, first)| number >= *first);
+    }
+
+    /// Returns a settlement that keeps the running pushes open, except the one with the number `ending`.
+    fn settlement(&self, ending: u64) -> Settlement {
+        let except = self.running.iter().copied().filter(|number| *number != ending).collect();
+        Settlement { below: self.numbered + 1, except }
+    }
+
+    /// Ends a push. Unless it `is_settled` in the catalog already, the next tick proposes a settlement.
+    fn end(&mut self, number: u64, is_settled: bool) {
+        self.is_unsettled |= self.running.remove(&number) && !is_settled;
+    }
+
+    fn settled(&mut self, decided: &ProposalResult) {
+        self.is_settling = false;
+        self.is_unsettled |= decided.is_err();
+    }
+
+    fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        let topology = &env.shared.topology;
+        self.registered
+            .take_if(|(since, _)| topology.applied() >= *since && !topology.overview().entries.contains(&env.cx.me()));
+        if self.is_unsettled && !self.is_settling && !planted!(env.shared.config.mutant, NeverSettles) {
+            (self.is_unsettled, self.is_settling) = (false, true);
+            env.propose(&Command::Settle(env.cx.me(), self.settlement(0)), Requester::Settlement);
+        }
     }
 }

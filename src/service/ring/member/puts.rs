@@ -1,18 +1,19 @@
-//! Sends the chunks of one extent to their holders, and counts the answers.
+//! Chooses the holders of one extent, sends them their chunks, and counts the answers.
 
-use super::env::{Env, time_for};
-use super::signal::{Asker, ClientId, Host};
-use super::spread::{interleave, spread};
+use super::env::{Env, time_for, unavailable};
+use super::signal::{ClientId, Host, Requester};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::service::ring::catalog::{Chunk, ChunkRecord, Extent};
 use crate::service::ring::chunk_store::{Head, Request, Seal};
 use crate::service::ring::hashing::{FileHasher, Hash};
 use crate::service::ring::ids::{PartId, PushId};
+use crate::service::ring::netmap::NodeStatus;
 use crate::service::ring::part_layout::PartLayout;
-use crate::service::ring::placement::{choose_nodes, replica_nodes};
+use crate::service::ring::placement::{choose_nodes, interleave_zones, replica_nodes, spread_over_zones};
+use crate::service::ring::text::reply::RequestError;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Maximum bytes of one push that are granted, buffered, or not yet written on all holders.
@@ -31,7 +32,7 @@ pub(super) enum Length {
     AtMost(u64),
 }
 
-/// See the module.
+/// One attempt to store an extent.
 pub(super) struct Puts {
     client: ClientId,
     extent: Extent,
@@ -56,7 +57,7 @@ impl Puts {
         ring: &[NodeId],
         env: &Env<'_, '_, impl Host>,
     ) -> Self {
-        let (config, ring) = (&env.it.config, &interleave(ring, &env.it.zones));
+        let (config, ring) = (&env.shared.config, &interleave_zones(ring, &env.shared.zones));
         let parts = match length {
             Length::Exactly(size) => PartLayout::part_count(size, ring.len() as u16, config.min_part),
             Length::Whole(_) | Length::AtMost(_) => 1,
@@ -76,7 +77,7 @@ impl Puts {
             let neighbours = replica_nodes(&slots, part, config.copies, &all);
             Chunk {
                 digest: Hash::default(),
-                holders: spread(neighbours, ring, number + u64::from(part), &env.it.zones),
+                holders: spread_over_zones(neighbours, ring, number + u64::from(part), &env.shared.zones),
             }
         };
         let (push, chunks) = (PushId { incarnation: env.cx.me(), number }, (1..=layout.parts()).map(chunk).collect());
@@ -101,7 +102,8 @@ impl Puts {
         self.open.is_empty()
     }
 
-    /// Returns the holders whose answers have been missing for long, unlike that of one that has restarted.
+    /// Returns the holders that have owed an answer for half of the timeout. A holder that has restarted fails much
+    /// sooner, and is not among them.
     pub(super) fn stalling(&self, now: Time) -> impl Iterator<Item = NodeId> {
         let has_waited: bool = now.since(self.asked) >= HOLDER_TIMEOUT / 2;
         self.owed.iter().filter(move |(_, count)| has_waited && **count > 0).map(|(node, _)| *node)
@@ -133,8 +135,9 @@ impl Puts {
         }
     }
 
-    /// Sends the digests, and returns the root. A small extent gets its `body` with them. Of a large one, all bytes must
-    /// be written, because a seal could overtake them. Returns `None` if bytes are missing.
+    /// Sends the digests, and returns the root hash, or `None` if bytes are missing. A small extent sends its `body`
+    /// with them. For a large one, all earlier puts must be answered first: a seal takes the control lane, and could
+    /// overtake them.
     pub(super) fn seal(&mut self, body: Option<Bytes>, env: &mut Env<'_, '_, impl Host>) -> Option<Hash> {
         self.sums.push(body.as_deref().unwrap_or_default(), |_| {});
         let (root, digests) = std::mem::replace(&mut self.sums, FileHasher::new(self.extent.layout)).finish()?;
@@ -157,7 +160,7 @@ impl Puts {
                 Some(body) => (0, body.slice(layout.start(part) as usize..layout.start(part + 1) as usize)),
                 None => (layout.bytes(part), Bytes::new()),
             };
-            self.put((part, offset), bytes, Some(Seal { digest, durability: env.it.config.durability }), 0, env);
+            self.put((part, offset), bytes, Some(Seal { digest, durability: env.shared.config.durability }), 0, env);
         }
     }
 
@@ -171,16 +174,18 @@ impl Puts {
         env: &mut Env<'_, '_, impl Host>,
     ) {
         let Extent { push, layout, .. } = self.extent;
-        let head =
-            Head { record: ChunkRecord { part: PartId { push, part }, log: env.it.log, since: self.since }, layout };
+        let head = Head {
+            record: ChunkRecord { part: PartId { push, part }, log: env.shared.log, since: self.since },
+            layout,
+        };
         // The seal of a large chunk waits for the sync of all its bytes.
         let timeout = if seal.is_some() && offset > 0 { time_for(offset / 16) } else { HOLDER_TIMEOUT };
-        let asker = Asker::Push(self.client, push.number, end);
+        let requester = Requester::Push(self.client, push.number, end);
         self.asked = env.now();
         for node in self.extent.chunk(part).into_iter().flat_map(|chunk| &chunk.holders) {
             *self.open.entry(end).or_default() += 1;
             *self.owed.entry(*node).or_default() += 1;
-            env.ask_store(*node, Request::Put { head, offset, seal }, bytes.clone(), asker, timeout);
+            env.ask_store(*node, Request::Put { head, offset, seal }, bytes.clone(), requester, timeout);
         }
     }
 
@@ -192,4 +197,64 @@ impl Puts {
             self.written = self.written.max(first.remove_entry().0);
         }
     }
+}
+
+/// Returns the minimum number of copies for acknowledging a push. The leader adds the missing ones later.
+fn copies_min(env: &Env<'_, '_, impl Host>) -> usize {
+    let wanted = if is_bootstrapping(env) { env.shared.config.copies.into() } else { env.wanted_copies() };
+    if env.shared.config.allows_one_copy { 1 } else { wanted.clamp(1, 2) }
+}
+
+fn is_bootstrapping(env: &Env<'_, '_, impl Host>) -> bool {
+    env.shared.topology.overview().nodes.len() == 1 && env.shared.expects_initial_voters
+}
+
+/// Returns the nodes that may get chunks, in the order of the ring from this node on.
+fn candidates(avoided: &BTreeSet<NodeId>, env: &Env<'_, '_, impl Host>) -> Vec<NodeId> {
+    let mut ring = env.shared.topology.ring();
+    let own = ring.iter().position(|node| *node == env.me()).unwrap_or(0);
+    ring.rotate_left(own);
+    ring.retain(|node| !avoided.contains(node));
+    // A disk that was full a moment ago may have room now. It is tried before a file goes without a copy.
+    let tries_full = ring.iter().filter(|node| env.accepts_chunks(**node)).count() < env.wanted_copies().min(2);
+    ring.retain(|node| env.accepts_chunks(*node) || tries_full && env.status(*node) == NodeStatus::Full);
+    // Avoid disks that have failed recently, if enough others are left: a large push cannot start over when a sync
+    // fails at its end.
+    let is_healthy = |node: &NodeId| !env.shared.topology.is_failing(*node, env.now());
+    if ring.iter().filter(|node| is_healthy(node)).count() >= env.wanted_copies().clamp(1, 2) {
+        ring.retain(is_healthy);
+    }
+    ring
+}
+
+/// Returns whether a push lacks a node that may be there in a moment.
+pub(super) fn may_get_more_holders(avoided: &BTreeSet<NodeId>, env: &Env<'_, '_, impl Host>) -> bool {
+    let is_silent = |node| matches!(env.status(node), NodeStatus::Suspect | NodeStatus::Dead);
+    let may_return = env.shared.topology.present().any(|it| is_silent(it.node) && !avoided.contains(&it.node));
+    (may_return || is_bootstrapping(env)) && candidates(avoided, env).len() < copies_min(env)
+}
+
+/// Returns the nodes for a push. `last_error` says why the last of the `avoided` nodes has failed.
+///
+/// # Errors
+/// The file would get too few copies.
+pub(super) fn choose_holders(
+    avoided: &BTreeSet<NodeId>,
+    last_error: Option<RequestError>,
+    env: &Env<'_, '_, impl Host>,
+) -> Result<Vec<NodeId>, RequestError> {
+    let nodes = candidates(avoided, env);
+    if nodes.len() >= copies_min(env) {
+        return Ok(nodes);
+    }
+    if nodes.is_empty() {
+        return Err(last_error.unwrap_or_else(|| unavailable("no node that accepts files is known yet")));
+    }
+    let mut why = last_error.unwrap_or_else(|| unavailable("only one node of the ring answers: nothing was stored"));
+    why.text += &format!(
+        ". The file could get at most 1 of {} copies. Free space, start or add a node, remove lost nodes, \
+         or set ring.allow_one_copy",
+        env.shared.config.copies
+    );
+    Err(why)
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   changes of the catalog; or after a start, a gap and NODE HEAL: all extents and all chunks
-//!     -> doubtful pushes -> their chunks here, marked -> the catalog's verdicts -> fetch, delete, label
+//!     -> dirty pushes -> their chunks here, marked -> the catalog's verdicts -> fetch, delete, label
 //! ```
 //!
 //! Nothing happens before a majority has confirmed that this replica is current. So no verdict is older than what an earlier
@@ -12,10 +12,10 @@ use super::collector::{Collector, Proof};
 use super::env::{Env, TIMEOUT, time_for};
 use super::fetches::{End, Fetches, Reason};
 use super::message::Fetch;
-use super::signal::{Asker, Found, Host, Signal, Timer};
+use super::signal::{Host, QueryResult, Requester, Signal, Timer};
 use crate::base::time::Time;
 use crate::protocol::replicated_log::Consistency;
-use crate::service::ring::catalog::{Answer, Change, ChunkRecord, NodeState, Page, Query, Standing, Verdict};
+use crate::service::ring::catalog::{Answer, Change, ChunkRecord, NodeState, Page, Query, StoredPush, Verdict};
 use crate::service::ring::chunk_store::{
     CatalogOpened, Head, Held, Inventory, Label, Labelled, Relabel, StoreError, Survey, Tidy,
 };
@@ -27,7 +27,7 @@ use std::time::Duration;
 const BATCH: usize = 256;
 
 /// Maximum number of pushes that wait. A scan finds the others.
-const DOUBTFUL_MAX: usize = 50_000;
+const DIRTY_MAX: usize = 50_000;
 
 /// Pause between two questions for changes, so that many pushes share one batch.
 const WATCH_PAUSE: Duration = Duration::from_millis(20);
@@ -49,7 +49,7 @@ enum Step {
     #[default]
     Idle,
     /// After a failure, until the next tick.
-    Resting,
+    Paused,
     Starting,
     Scanning,
     Surveying(Vec<PushId>),
@@ -74,7 +74,7 @@ struct Retry {
     obstacle: Option<StoreError>,
 }
 
-/// See the module.
+/// The pushes to compare, and the progress of the current batch.
 #[derive(Default)]
 pub(super) struct Reconciler {
     step: Step,
@@ -82,7 +82,8 @@ pub(super) struct Reconciler {
     confirmed: Option<u64>,
     /// All changes up to this index are known.
     watched: u64,
-    doubtful: BTreeSet<PushId>,
+    /// The pushes whose chunks on this disk may differ from what the catalog wants.
+    dirty: BTreeSet<PushId>,
     /// Pushes with chunks here that are not stored yet, or not known to be.
     open: BTreeSet<PushId>,
     /// Open pushes with a put that no survey has covered yet.
@@ -91,16 +92,16 @@ pub(super) struct Reconciler {
     retries: BTreeMap<PushId, Retry>,
     scan: Option<Scan>,
     next_scan: Option<Time>,
-    /// When all losses were last put in doubt; `None` if a node has started since.
-    doubted_at: Option<Time>,
+    /// When all failed repairs were last reset; `None` if a node has started since.
+    retried_all_at: Option<Time>,
     /// On the leader: pushes with too few holders or zones, each with whether it lacks a holder.
-    short: BTreeMap<PushId, bool>,
+    under_replicated: BTreeMap<PushId, bool>,
     has_warned: bool,
 }
 
 impl Reconciler {
     pub(super) fn len(&self) -> usize {
-        self.doubtful.len()
+        self.dirty.len()
     }
 
     pub(super) fn is_current(&self) -> bool {
@@ -112,9 +113,10 @@ impl Reconciler {
         self.retries.is_empty() && self.lacks_only_lost_chunks(fetches)
     }
 
-    /// The same, except for chunks that all nodes have denied after `since`. Asks again if the answers are older.
+    /// Like [`Reconciler::is_complete`], but accepts missing chunks that all nodes have denied having after `since`. If
+    /// the denials are older, asks again.
     pub(super) fn has_all_it_can_get(&mut self, since: Time, fetches: &Fetches, now: Time) -> bool {
-        if self.doubted_at.is_none_or(|at| at < since) {
+        if self.retried_all_at.is_none_or(|at| at < since) {
             self.retry_all(now);
         }
         self.lacks_only_lost_chunks(fetches)
@@ -122,7 +124,7 @@ impl Reconciler {
 
     /// Tries all failed repairs again at once, and forgets why they have failed.
     pub(super) fn retry_all(&mut self, now: Time) {
-        self.doubted_at = Some(now);
+        self.retried_all_at = Some(now);
         for retry in self.retries.values_mut() {
             *retry = Retry { at: Some(now), missing: retry.missing, ..Retry::default() };
         }
@@ -137,12 +139,12 @@ impl Reconciler {
     /// Returns whether the whole disk was compared with the catalog, and no repair runs.
     fn has_compared_all(&self, fetches: &Fetches) -> bool {
         let has_scanned = self.is_current() && self.scan.is_none() && self.next_scan.is_none();
-        has_scanned && self.doubtful.len() < BATCH && fetches.repairs() == 0
+        has_scanned && self.dirty.len() < BATCH && fetches.repairs() == 0
     }
 
-    /// A node that starts may have chunks that it has denied before.
+    /// Notes that a node has started. It may have chunks that it has denied before.
     pub(super) fn node_has_started(&mut self) {
-        self.doubted_at = None;
+        self.retried_all_at = None;
     }
 
     /// Returns whether the whole disk was compared with the catalog, and only chunks are missing that all nodes have denied.
@@ -160,11 +162,12 @@ impl Reconciler {
     }
 
     /// Returns the pushes with too few holders or zones that were seen since the last call, each with whether it lacks a holder.
-    pub(super) fn take_short_extents(&mut self) -> BTreeMap<PushId, bool> {
-        std::mem::take(&mut self.short)
+    pub(super) fn take_under_replicated(&mut self) -> BTreeMap<PushId, bool> {
+        std::mem::take(&mut self.under_replicated)
     }
 
-    /// A put of this push has begun or ended. Both count, because the store does not list a chunk that waits for its sync.
+    /// Notes that a put of this push has begun or ended. Both matter, because the store does not list a chunk that
+    /// waits for its sync.
     pub(super) fn receives(&mut self, push: PushId) {
         self.unsurveyed.insert(push);
         self.open.insert(push);
@@ -173,13 +176,13 @@ impl Reconciler {
     /// Compares this push with the catalog, or all.
     pub(super) fn check(&mut self, push: Option<PushId>, now: Time) {
         match push {
-            Some(push) if self.doubtful.len() < DOUBTFUL_MAX => _ = self.doubtful.insert(push),
+            Some(push) if self.dirty.len() < DIRTY_MAX => _ = self.dirty.insert(push),
             _ => self.scan_at(now),
         }
     }
 
     pub(super) fn fetched(&mut self, PartId { push, part }: PartId, end: End, now: Time) {
-        // Only a further attempt asks all nodes, and not just the holders.
+        // The first attempt asks only the holders, so only a retry can show that a chunk is lost.
         let is_lost = end == End::Lost && self.retries.get(&push).is_some_and(|retry| retry.asks_all);
         if end == End::Here {
             self.check(Some(push), now)
@@ -203,7 +206,7 @@ impl Reconciler {
 
     /// Compares the push again after a delay, which doubles with each failure.
     pub(super) fn check_later(&mut self, push: PushId, now: Time) {
-        if self.retries.len() >= DOUBTFUL_MAX {
+        if self.retries.len() >= DIRTY_MAX {
             return self.scan_at(now + AGAIN_AFTER_MAX);
         }
         let retry = self.retries.entry(push).or_default();
@@ -214,31 +217,31 @@ impl Reconciler {
     }
 
     pub(super) fn tick(&mut self, now: Time) {
-        if let Step::Resting = self.step {
+        if let Step::Paused = self.step {
             self.step = Step::Idle;
         }
         if now.since(self.open_checked_at) >= AGAIN_AFTER {
             self.open_checked_at = now;
-            self.doubtful.extend(&self.open);
+            self.dirty.extend(&self.open);
             let due = self.retries.iter_mut().filter_map(|(push, it)| it.at.take_if(|at| *at <= now).map(|_| *push));
-            self.doubtful.extend(due);
+            self.dirty.extend(due);
         }
     }
 
     // --- changes ---
 
     pub(super) fn watch(&self, env: &mut Env<'_, '_, impl Host>) {
-        env.query(Query::Changes(self.watched), Consistency::Stale, Asker::Watch);
+        env.query(Query::Changes(self.watched), Consistency::Stale, Requester::Watch);
     }
 
-    pub(super) fn watched(&mut self, found: Found, env: &mut Env<'_, '_, impl Host>) {
+    pub(super) fn watched(&mut self, found: QueryResult, env: &mut Env<'_, '_, impl Host>) {
         let mut pause = WATCH_PAUSE;
         match found {
             Some((Answer::Changes(Some((changes, through))), _)) => {
                 self.watched = through;
                 pause = if changes.len() < 1000 { pause } else { Duration::ZERO };
                 if changes.contains(&Change::Overview) {
-                    env.query(Query::Overview, Consistency::Stale, Asker::Nobody);
+                    env.query(Query::Overview, Consistency::Stale, Requester::Nobody);
                 }
                 for change in changes {
                     if let Change::Extent(push) = change {
@@ -257,11 +260,11 @@ impl Reconciler {
 
     // --- steps ---
 
-    /// Starts the next step, unless one is under way.
+    /// Starts the next step, unless one is in flight.
     pub(super) fn advance(&mut self, fetches: &Fetches, env: &mut Env<'_, '_, impl Host>) {
         if !matches!(self.step, Step::Idle)
-            || env.it.log == 0
-            || !env.it.topology.overview().is_open
+            || env.shared.log == 0
+            || !env.shared.topology.overview().is_open
             || fetches.is_busy()
         {
             return;
@@ -269,9 +272,9 @@ impl Reconciler {
         let deadline = env.now() + time_for(0);
         if self.confirmed.is_none() {
             self.step = Step::Starting;
-            return env.query(Query::Overview, Consistency::Linearizable, Asker::Reconciler);
+            return env.query(Query::Overview, Consistency::Linearizable, Requester::Reconciler);
         }
-        if self.scan == Some(Scan::Ending) && self.doubtful.len() < BATCH && self.doubtful.is_subset(&self.open) {
+        if self.scan == Some(Scan::Ending) && self.dirty.len() < BATCH && self.dirty.is_subset(&self.open) {
             self.scan = None;
             env.cx.call_and_forget(Tidy::End, deadline);
         }
@@ -280,18 +283,18 @@ impl Reconciler {
             self.scan = Some(Scan::Extents(None));
             env.cx.call_and_forget(Tidy::Begin, deadline);
         }
-        self.step = match self.scan.filter(|_| self.doubtful.len() < BATCH) {
+        self.step = match self.scan.filter(|_| self.dirty.len() < BATCH) {
             Some(Scan::Extents(after)) => {
-                env.query(Query::Extents(after), Consistency::Stale, Asker::Reconciler);
+                env.query(Query::Extents(after), Consistency::Stale, Requester::Reconciler);
                 Step::Scanning
             }
             Some(Scan::Chunks(after)) => {
                 env.cx.call(Inventory { after, limit: 1000 }, deadline, |held| Signal::Surveyed(held.ok()));
                 Step::Scanning
             }
-            _ if self.doubtful.is_empty() => Step::Idle,
+            _ if self.dirty.is_empty() => Step::Idle,
             _ => {
-                let pushes = Vec::from_iter(std::iter::from_fn(|| self.doubtful.pop_first()).take(BATCH));
+                let pushes = Vec::from_iter(std::iter::from_fn(|| self.dirty.pop_first()).take(BATCH));
                 pushes.iter().for_each(|push| _ = self.unsurveyed.remove(push));
                 env.cx.call(Survey(pushes.clone()), deadline, |held| Signal::Surveyed(held.ok()));
                 Step::Surveying(pushes)
@@ -301,9 +304,9 @@ impl Reconciler {
 
     fn failed(&mut self, step: Step) {
         if let Step::Surveying(pushes) | Step::Inspecting(pushes, _) | Step::Labelling(pushes) = step {
-            self.doubtful.extend(pushes);
+            self.dirty.extend(pushes);
         }
-        self.step = Step::Resting;
+        self.step = Step::Paused;
     }
 
     /// Takes an answer of the local store.
@@ -312,24 +315,24 @@ impl Reconciler {
             (step, None) => self.failed(step),
             (Step::Scanning, Some(held)) => {
                 self.scan = Some(held.last().map_or(Scan::Ending, |last| Scan::Chunks(Some(last.id.push))));
-                self.doubtful.extend(held.iter().map(|it| it.id.push));
+                self.dirty.extend(held.iter().map(|it| it.id.push));
             }
             (Step::Surveying(pushes), Some(held)) => {
                 // A file without a record was put before this incarnation began, or was never acknowledged.
                 let unrecorded =
-                    |part| ChunkRecord { part, log: env.it.log, since: self.confirmed.unwrap_or(u64::MAX) };
+                    |part| ChunkRecord { part, log: env.shared.log, since: self.confirmed.unwrap_or(u64::MAX) };
                 let chunks = held.iter().map(|it| it.record.unwrap_or_else(|| unrecorded(it.id))).collect();
-                let query = Query::Inspect { node: env.me(), log: env.it.log, pushes: pushes.clone(), chunks };
-                env.query(query, Consistency::Stale, Asker::Reconciler);
+                let query = Query::Inspect { node: env.me(), log: env.shared.log, pushes: pushes.clone(), chunks };
+                env.query(query, Consistency::Stale, Requester::Reconciler);
                 self.step = Step::Inspecting(pushes, held);
             }
             _ => {}
         }
     }
 
-    pub(super) fn found(
+    pub(super) fn on_query_result(
         &mut self,
-        found: Found,
+        found: QueryResult,
         fetches: &mut Fetches,
         collector: &mut Collector,
         env: &mut Env<'_, '_, impl Host>,
@@ -345,22 +348,22 @@ impl Reconciler {
                 let last = rows.last().filter(|_| has_more).map(|(_, extent)| extent.push);
                 self.scan = Some(last.map_or(Scan::Chunks(None), |last| Scan::Extents(Some(last))));
                 let own = rows.iter().filter(|(_, it)| it.chunks.iter().any(|chunk| chunk.holders.contains(&env.me())));
-                self.doubtful.extend(own.map(|(_, extent)| extent.push));
+                self.dirty.extend(own.map(|(_, extent)| extent.push));
             }
-            (Step::Inspecting(pushes, held), Some((Answer::Inspect(standings, verdicts), applied))) => {
+            (Step::Inspecting(pushes, held), Some((Answer::Inspect(stored_pushes, verdicts), applied))) => {
                 // The store has listed the chunks in the order of the pushes.
                 let mut chunks = held.into_iter().zip(verdicts).peekable();
                 let mut labels = Vec::new();
-                for (&push, standing) in pushes.iter().zip(standings) {
+                for (&push, stored) in pushes.iter().zip(stored_pushes) {
                     let here = Vec::from_iter(std::iter::from_fn(|| chunks.next_if(|(held, _)| held.id.push == push)));
-                    let is_collecting = self.collect(push, (&standing, applied), &here, collector, env);
-                    let is_fetching = self.repair(push, (&standing, applied), &here, fetches, env);
+                    let is_collecting = self.collect(push, (&stored, applied), &here, collector, env);
+                    let is_fetching = self.repair(push, (&stored, applied), &here, fetches, env);
                     if !is_collecting && !is_fetching {
                         self.retries.remove(&push);
                     }
-                    labels.push(labelled(push, standing, env));
+                    labels.push(labelled(push, stored, env));
                 }
-                let relabel = Relabel { log: env.it.log, pushes: labels };
+                let relabel = Relabel { log: env.shared.log, pushes: labels };
                 env.cx.call(relabel, env.cx.now() + TIMEOUT, |done| Signal::Surveyed(done.ok().map(|()| Vec::new())));
                 self.step = Step::Labelling(pushes);
             }
@@ -372,26 +375,28 @@ impl Reconciler {
     fn collect(
         &mut self,
         push: PushId,
-        (standing, applied): (&Option<Standing>, u64),
+        (stored, applied): (&Option<StoredPush>, u64),
         here: &[(Held, Verdict)],
         collector: &mut Collector,
         env: &Env<'_, '_, impl Host>,
     ) -> bool {
         let (mut is_open, mut deletes) = (self.unsurveyed.contains(&push), false);
         for (held, verdict) in here {
-            let proof = match (verdict, standing) {
-                (Verdict::Garbage, _) if !held.is_whole && planted!(env.it.config.mutant, KeepsIncomplete) => continue,
+            let proof = match (verdict, stored) {
+                (Verdict::Garbage, _) if !held.is_whole && planted!(env.shared.config.mutant, KeepsIncomplete) => {
+                    continue;
+                }
                 (Verdict::Garbage, _) if !held.is_whole => {
                     collector.add_now(held.id, held.mark);
                     continue;
                 }
                 (Verdict::Garbage, _) => None,
                 // The fetch of an incomplete chunk ends by itself.
-                (Verdict::Surplus(holders), Some(Standing { extent, .. }))
+                (Verdict::Surplus(holders), Some(StoredPush { extent, .. }))
                     if held.is_whole || held.is_unreadable || held.record.is_none() =>
                 {
                     let head = Head {
-                        record: ChunkRecord { part: held.id, log: env.it.log, since: applied },
+                        record: ChunkRecord { part: held.id, log: env.shared.log, since: applied },
                         layout: extent.layout,
                     };
                     let digest = extent.chunk(held.id.part).map(|chunk| chunk.digest).unwrap_or_default();
@@ -403,7 +408,7 @@ impl Reconciler {
                     continue;
                 }
                 _ => {
-                    is_open |= matches!((verdict, standing), (Verdict::TooEarly, _) | (Verdict::Needed, None));
+                    is_open |= matches!((verdict, stored), (Verdict::TooEarly, _) | (Verdict::Needed, None));
                     collector.remove(held.id);
                     continue;
                 }
@@ -417,22 +422,22 @@ impl Reconciler {
         deletes
     }
 
-    /// Fetches the missing chunks of a push, and gives restored chunks the present log. Returns whether there are any.
+    /// Fetches the missing chunks of a push, and gives restored chunks the current log. Returns whether there are any.
     fn repair(
         &mut self,
         push: PushId,
-        (standing, applied): (&Option<Standing>, u64),
+        (stored, applied): (&Option<StoredPush>, u64),
         here: &[(Held, Verdict)],
         fetches: &mut Fetches,
         env: &mut Env<'_, '_, impl Host>,
     ) -> bool {
-        let Some(Standing { name, extent, file }) = standing else { return false };
-        let (topology, mut wanted) = (&env.it.topology, Vec::new());
+        let Some(StoredPush { name, extent, file }) = stored else { return false };
+        let (topology, mut wanted) = (&env.shared.topology, Vec::new());
         let copies = topology.present().count().min(extent.copies.into());
         for (part, chunk) in (1..).zip(&extent.chunks) {
             let holders: usize = chunk.holders.iter().filter(|node| topology.state(**node) != NodeState::Left).count();
-            if env.it.leads && (holders < copies || env.is_crowded(&chunk.holders)) {
-                *self.short.entry(push).or_default() |= holders < copies;
+            if env.shared.leads && (holders < copies || env.could_spread(&chunk.holders)) {
+                *self.under_replicated.entry(push).or_default() |= holders < copies;
             }
             let found = here.iter().find(|(held, _)| held.id == PartId { push, part } && held.is_whole);
             let is_holder = chunk.holders.contains(&env.me()) && topology.state(env.me()) != NodeState::Left;
@@ -461,14 +466,14 @@ impl Reconciler {
     }
 }
 
-fn labelled(push: PushId, standing: Option<Standing>, env: &Env<'_, '_, impl Host>) -> Labelled {
-    let Some(Standing { name, extent, file: Some(file) }) = standing else {
+fn labelled(push: PushId, stored: Option<StoredPush>, env: &Env<'_, '_, impl Host>) -> Labelled {
+    let Some(StoredPush { name, extent, file: Some(file) }) = stored else {
         return Labelled { push, label: None, shown: Vec::new() };
     };
     let role = |(part, holders): (u16, &Vec<_>)| Some((part, holders.iter().position(|it| *it == env.me())? == 0));
     let own = Vec::from_iter((1..).zip(extent.chunks.iter().map(|chunk| &chunk.holders)).filter_map(role));
     let is_whole = file.extents.len() == 1;
-    let label = (!own.is_empty()).then_some(Label { log: env.it.log, name, file });
+    let label = (!own.is_empty()).then_some(Label { log: env.shared.log, name, file });
     Labelled { push, label, shown: if is_whole { own } else { Vec::new() } }
 }
 

@@ -35,13 +35,13 @@ pub enum Asked {
     Block(PushId, pull::Fetch),
 }
 
-/// Who waits for the answer of the catalog, or of a node.
+/// The machine, and its request, that waits for the catalog or for a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Asker {
+pub enum Requester {
     /// The number of the push, and the end of the bytes that the request brings.
     Push(ClientId, u64, u64),
     /// The `Register` from this number on.
-    Entry(u64),
+    Registration(u64),
     Settlement,
     Pull(ClientId, Option<Asked>),
     FileCommand(ClientId),
@@ -60,31 +60,31 @@ pub enum Asker {
     Readers(u64),
     /// The number of the leader's batch, and the position of a part in it.
     Move(u64, usize),
-    Steward,
+    MembershipSync,
     Clock,
     Conversion,
     Overview,
     Nobody,
 }
 
-impl Asker {
-    /// Returns the request of a client, if the asker works for one.
+impl Requester {
+    /// Returns the request of a client, if the requester works for one.
     pub(super) fn client(self) -> Option<ClientId> {
         match self {
-            Asker::Push(id, ..)
-            | Asker::Pull(id, _)
-            | Asker::FileCommand(id)
-            | Asker::JsonCommand(id)
-            | Asker::NewUpload(id, _)
-            | Asker::Audit(id, _)
-            | Asker::NodeCommand(id) => Some(id),
+            Requester::Push(id, ..)
+            | Requester::Pull(id, _)
+            | Requester::FileCommand(id)
+            | Requester::JsonCommand(id)
+            | Requester::NewUpload(id, _)
+            | Requester::Audit(id, _)
+            | Requester::NodeCommand(id) => Some(id),
             _ => None,
         }
     }
 }
 
 /// The answer of a node with its bytes; `None` if the node has not answered.
-pub(super) type Heard = Option<Result<(Response, Bytes), StoreError>>;
+pub(super) type NodeAnswer = Option<Result<(Response, Bytes), StoreError>>;
 
 /// Why a command has no outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -102,17 +102,17 @@ pub enum Failure {
 }
 
 /// The outcome of a command, with the index of its entry.
-pub(in crate::service::ring) type Decided = Result<(Outcome, u64), Failure>;
+pub(in crate::service::ring) type ProposalResult = Result<(Outcome, u64), Failure>;
 
 /// The answer to a query, with the index of the state; `None` if there was none in time.
-pub(super) type Found = Option<(Answer, u64)>;
+pub(super) type QueryResult = Option<(Answer, u64)>;
 
 /// A query that is repeated until its time is over.
 #[derive(Clone)]
 pub struct OpenQuery {
     pub(super) query: Query,
     pub(super) level: Consistency,
-    pub(super) asker: Asker,
+    pub(super) requester: Requester,
     pub(super) until: Time,
 }
 
@@ -137,16 +137,16 @@ pub enum Touched {
 /// Timers, and answers of other components.
 pub enum Signal {
     Timer(Timer),
-    Decided(Asker, Decided),
+    Decided(Requester, ProposalResult),
     /// The catalog has refused an attempt, because its file had changed up to this index.
-    Overtaken(Asker, Box<Attempt>, u64),
-    /// The time is the deadline of this attempt.
-    Found(Box<OpenQuery>, Time, Found),
+    Overtaken(Requester, Box<Attempt>, u64),
+    /// A query has ended. The time is the deadline of this attempt.
+    Found(Box<OpenQuery>, Time, QueryResult),
     /// The local store has answered a member's request.
-    Served(Source, Option<Touched>, Heard),
+    Served(Source, Option<Touched>, NodeAnswer),
     /// The access keys, as a majority has confirmed them after this time.
     AccessKeys(Time, Option<KeyRing>),
-    /// The date of the cluster, for a question of this time.
+    /// The cluster's agreed time, and when it was asked for.
     Date(Time, Option<u64>),
     LogStatus(Result<ReplicaStatus, CallError>),
     /// The log has answered the last step of a drain or forget.
@@ -173,9 +173,9 @@ pub enum Signal {
 
 /// An answer of a node that waits for its machine.
 pub(super) struct Delivery {
-    pub(super) asker: Asker,
+    pub(super) requester: Requester,
     pub(super) node: NodeId,
-    pub(super) heard: Heard,
+    pub(super) heard: NodeAnswer,
 }
 
 impl From<Timer> for Signal {

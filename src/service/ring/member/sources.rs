@@ -1,9 +1,9 @@
 //! Connects a [`Pull`] with the holders: sends its requests, passes the answers on, and reports faulty copies.
 
+use super::chunk_client::ReadKind;
 use super::env::{Env, time_for};
 use super::message::Request;
-use super::read_windows::ReadKind;
-use super::signal::{Asked, Asker, Heard, Host};
+use super::signal::{Asked, Host, NodeAnswer, Requester};
 use crate::base::id::NodeId;
 use crate::service::ring::chunk_store::{self, Response};
 use crate::service::ring::ids::{PartId, PushId};
@@ -19,35 +19,40 @@ pub(super) const HAS_TIMEOUT: Duration = Duration::from_secs(3);
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks all holders whether they have their chunks.
-pub(super) fn find(pull: &Pull, push: PushId, asker: impl Fn(Asked) -> Asker, env: &mut Env<'_, '_, impl Host>) {
+pub(super) fn find(
+    pull: &Pull,
+    push: PushId,
+    requester: impl Fn(Asked) -> Requester,
+    env: &mut Env<'_, '_, impl Host>,
+) {
     for (part, node) in pull.part_queries() {
         let id = PartId { push, part };
-        env.ask_store(node, chunk_store::Request::Has(id), Bytes::new(), asker(Asked::Has(id)), HAS_TIMEOUT);
+        env.ask_store(node, chunk_store::Request::Has(id), Bytes::new(), requester(Asked::Has(id)), HAS_TIMEOUT);
     }
 }
 
-/// Asks for the next blocks, so that `ahead` are under way.
+/// Asks for the next blocks, so that `ahead` are in flight.
 pub(super) fn read_ahead(
     (pull, push): (&mut Pull, PushId),
     (ahead, kind): (usize, ReadKind),
-    asker: impl Fn(Asked) -> Asker,
+    requester: impl Fn(Asked) -> Requester,
     env: &mut Env<'_, '_, impl Host>,
 ) {
-    while let Some(fetch) = pull.next_fetch(ahead, |node| env.it.nodes.is_window_full((node, kind))) {
+    while let Some(fetch) = pull.next_fetch(ahead, |node| env.shared.chunk_client.is_window_full((node, kind))) {
         let read = chunk_store::Request::Read {
             id: PartId { push, part: fetch.part },
             offset: fetch.offset,
             bytes: fetch.bytes,
         };
         let until = env.now() + BLOCK_TIMEOUT;
-        env.it.nodes.read((fetch.node, kind), read, asker(Asked::Block(push, fetch)), until, env.cx);
+        env.shared.chunk_client.read((fetch.node, kind), read, requester(Asked::Block(push, fetch)), until, env.cx);
     }
 }
 
 /// Passes a node's answer to `pull`. If the nodes `should_have` the chunks, each that lacks one is told so.
 pub(super) fn hear(
     (pull, push): (&mut Pull, PushId),
-    (asked, node, heard): (Asked, NodeId, Heard),
+    (asked, node, heard): (Asked, NodeId, NodeAnswer),
     should_have: bool,
     env: &mut Env<'_, '_, impl Host>,
 ) {
@@ -67,10 +72,10 @@ pub(super) fn hear(
             CopyFault::Missing if should_have => Request::Check(Some(push)),
             CopyFault::Missing | CopyFault::Silent => continue,
             CopyFault::Bad => {
-                log::warn!(target: "nodewright::ring", "part {part} of {push} on node {} is corrupt", env.it.topology.port(node));
+                log::warn!(target: "nodewright::ring", "part {part} of {push} on node {} is corrupt", env.shared.topology.port(node));
                 Request::Store(chunk_store::Request::Scrub { id: PartId { push, part }, at_ms: env.wall_ms() })
             }
         };
-        env.ask(node, request, Asker::Nobody, time_for(pull.size().max(BLOCK_BYTES)));
+        env.ask(node, request, Requester::Nobody, time_for(pull.size().max(BLOCK_BYTES)));
     }
 }

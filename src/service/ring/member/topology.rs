@@ -12,7 +12,7 @@ use std::time::Duration;
 const DEAD_AFTER: Duration = Duration::from_secs(3);
 
 /// How long a node that did not answer is reported as `Suspect`.
-const DOUBT_LASTS: Duration = Duration::from_secs(2);
+const UNRESPONSIVE_LASTS: Duration = Duration::from_secs(2);
 
 /// How long a node with a full disk is reported as `Full`.
 const FULL_LASTS: Duration = Duration::from_secs(30);
@@ -20,14 +20,14 @@ const FULL_LASTS: Duration = Duration::from_secs(30);
 /// How long pushes prefer other nodes to one whose disk has failed or hung.
 const FAILING_LASTS: Duration = Duration::from_secs(300);
 
-/// See the module.
+/// The newest overview of the catalog, and this node's own observations of the other nodes.
 #[derive(Default)]
 pub(in crate::service::ring) struct Topology {
     overview: Overview,
     /// The index of the overview; 0 until it is known.
     applied: u64,
     suspected: BTreeMap<NodeId, Time>,
-    doubted: BTreeMap<NodeId, Time>,
+    unresponsive: BTreeMap<NodeId, Time>,
     full: BTreeMap<NodeId, Time>,
     failing: BTreeMap<NodeId, Time>,
 }
@@ -117,9 +117,9 @@ impl Topology {
     /// Records that the detector suspects the node since this time, or trusts it.
     pub(super) fn suspect(&mut self, node: NodeId, since: Option<Time>) {
         match since {
-            // Then the silence was not its disk's, or the node restarts.
+            // If the whole node is down or restarting, its disk was not the cause of the timeouts.
             Some(now) => _ = (self.suspected.entry(node).or_insert(now), self.failing.remove(&node)),
-            None => _ = (self.suspected.remove(&node), self.doubted.remove(&node)),
+            None => _ = (self.suspected.remove(&node), self.unresponsive.remove(&node)),
         }
     }
 
@@ -128,16 +128,17 @@ impl Topology {
     }
 
     /// Records that `node` did not answer a request.
-    pub(super) fn doubt(&mut self, node: NodeId, now: Time) {
-        self.doubted.insert(node, now);
+    pub(super) fn mark_unresponsive(&mut self, node: NodeId, now: Time) {
+        self.unresponsive.insert(node, now);
     }
 
-    pub(super) fn is_full(&mut self, node: NodeId, now: Time) {
+    /// Records that `node` has refused a chunk because its disk is full.
+    pub(super) fn mark_full(&mut self, node: NodeId, now: Time) {
         self.full.insert(node, now);
     }
 
     /// Records that `node` could not store a part, or was silent for a whole timeout although it runs.
-    pub(super) fn has_failed(&mut self, node: NodeId, now: Time) {
+    pub(super) fn mark_failing(&mut self, node: NodeId, now: Time) {
         if !self.is_suspected(node) {
             self.failing.insert(node, now);
         }
@@ -154,7 +155,9 @@ impl Topology {
             _ if members.get(node).is_none() => return NodeStatus::Dead,
             Some(age) if age >= DEAD_AFTER => return NodeStatus::Dead,
             Some(_) => return NodeStatus::Suspect,
-            None if since(&self.doubted).is_some_and(|age| age < DOUBT_LASTS) => return NodeStatus::Suspect,
+            None if since(&self.unresponsive).is_some_and(|age| age < UNRESPONSIVE_LASTS) => {
+                return NodeStatus::Suspect;
+            }
             None => {}
         }
         if since(&self.full).is_some_and(|age| age < FULL_LASTS) { NodeStatus::Full } else { NodeStatus::Alive }

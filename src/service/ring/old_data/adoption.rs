@@ -1,4 +1,4 @@
-//! Converts a folder of the first ring. No bytes are copied.
+//! Converts a node's directory from the first ring's format. Parts are only renamed, never copied.
 //!
 //! ```text
 //!   read parts.log -> wait until the catalog is open -> move each part to ring/chunks -> sync the folders
@@ -20,10 +20,9 @@ use super::part_log::{PartLocation, PartRecord, ScanItem, Scanner};
 use crate::base::error::Fault;
 use crate::component::DiskOp;
 use crate::service::ring::catalog::ChunkRecord;
-use crate::service::ring::chunk_store::disk::{self, Effects, STAGE, Waiter, chunk_path};
-use crate::service::ring::chunk_store::index::parts_of;
+use crate::service::ring::chunk_store::effects::{self, Effects, STAGE, Waiter, chunk_path};
 use crate::service::ring::chunk_store::record::Chunk;
-use crate::service::ring::chunk_store::shelf::Shelf;
+use crate::service::ring::chunk_store::record_store::{RecordStore, parts_of};
 use crate::service::ring::chunk_store::{Head, Label};
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::ids::{PartId, PushId};
@@ -65,7 +64,7 @@ enum Step {
     Done,
 }
 
-/// See the module.
+/// The progress of the conversion, which the chunk store drives.
 #[derive(Default)]
 pub(in crate::service::ring) struct Adoption {
     step: Step,
@@ -79,7 +78,8 @@ fn read(offset: u64) -> DiskOp {
 }
 
 impl Adoption {
-    /// For a folder of the `first` ring: whether it has a `FORMAT`, and the write of that file.
+    /// Takes the part files that startup has found. `first` is set if the directory needs a conversion: it says whether
+    /// `FORMAT` exists, and has the operation that writes it.
     pub(in crate::service::ring) fn new(
         mut parts: BTreeMap<String, u64>,
         first: Option<(bool, DiskOp)>,
@@ -105,7 +105,7 @@ impl Adoption {
     pub(in crate::service::ring) fn disk_done(
         &mut self,
         bytes: &[u8],
-        shelf: &mut Shelf,
+        records: &mut RecordStore,
         effects: &mut Effects,
     ) -> Result<(), Fault> {
         self.step = match std::mem::take(&mut self.step) {
@@ -119,8 +119,8 @@ impl Adoption {
                 }
             }
             Step::Moving(chunks, labels) => {
-                chunks.into_iter().for_each(|chunk| shelf.adopt(chunk));
-                labels.into_iter().for_each(|(push, label)| shelf.set_label(push, Some(label), 0));
+                chunks.into_iter().for_each(|chunk| records.adopt(chunk));
+                labels.into_iter().for_each(|(push, label)| records.set_label(push, Some(label), 0));
                 Step::Recording
             }
             _ => Step::Done,
@@ -129,10 +129,15 @@ impl Adoption {
     }
 
     /// Takes the next step. `opened` is an index at which the catalog was open.
-    pub(in crate::service::ring) fn advance(&mut self, opened: Option<u64>, shelf: &mut Shelf, effects: &mut Effects) {
+    pub(in crate::service::ring) fn advance(
+        &mut self,
+        opened: Option<u64>,
+        records: &mut RecordStore,
+        effects: &mut Effects,
+    ) {
         self.step = match (std::mem::take(&mut self.step), opened) {
-            (Step::Waiting(recorded), Some(since)) => self.move_parts(*recorded, since, shelf, effects),
-            (Step::Recording, _) if shelf.is_idle() => {
+            (Step::Waiting(recorded), Some(since)) => self.move_parts(*recorded, since, records, effects),
+            (Step::Recording, _) if records.is_idle() => {
                 self.write_format.take().into_iter().for_each(|write| effects.disk(write, Waiter::Required));
                 effects.disk(DiskOp::Remove { name: FIRST_LOG.into() }, Waiter::Required);
                 effects.disk(DiskOp::SyncDir { name: String::new() }, Waiter::Adoption);
@@ -142,29 +147,35 @@ impl Adoption {
         };
     }
 
-    fn move_parts(&mut self, mut recorded: Recorded, since: u64, shelf: &mut Shelf, effects: &mut Effects) -> Step {
+    fn move_parts(
+        &mut self,
+        mut recorded: Recorded,
+        since: u64,
+        records: &mut RecordStore,
+        effects: &mut Effects,
+    ) -> Step {
         let by_push = |path: &str| {
             let (push, part, _) = parse_part_file(path.strip_prefix("stage/").or(path.strip_prefix("old/"))?)?;
             Some(PartId { push: push.parse().ok()?, part })
         };
         for (path, id) in Vec::from_iter(self.parts.keys().filter_map(|path| Some((path.clone(), by_push(path)?)))) {
-            self.take(&path, id, shelf, effects);
+            self.take(&path, id, records, effects);
         }
         let mut manifests = Vec::from_iter(std::mem::take(&mut recorded.committed).into_values());
         manifests.sort_by_key(|manifest| Reverse(manifest.version));
         let (mut chunks, mut labels, mut names) = (Vec::new(), Vec::new(), BTreeSet::new());
         for manifest in manifests {
-            let (push, layout, log) = (manifest.push, manifest.cuts, manifest.origin.log);
+            let (push, layout, log) = (manifest.push, manifest.layout, manifest.origin.log);
             for (&id, &checked_ms) in recorded.parts.range(parts_of(push)) {
                 let file = manifest.name.part_file(id.part, layout.parts());
                 for path in ["content", "backup"].map(|folder| format!("{folder}/{file}")) {
-                    if !has_file(shelf, id) && self.parts.get(&path) == Some(&layout.bytes(id.part)) {
-                        self.take(&path, id, shelf, effects);
+                    if !has_file(records, id) && self.parts.get(&path) == Some(&layout.bytes(id.part)) {
+                        self.take(&path, id, records, effects);
                     }
                 }
                 let head = Head { record: ChunkRecord { part: id, log, since }, layout };
                 let sums = recorded.sums.remove(&id).unwrap_or_default();
-                chunks.extend(has_file(shelf, id).then_some(Chunk { head, checked_ms, sums, inline: None }));
+                chunks.extend(has_file(records, id).then_some(Chunk { head, checked_ms, sums, inline: None }));
             }
             let is_current = names.insert(manifest.name.clone()) && manifest.state == ManifestState::Live;
             if is_current && !recorded.retired.contains(&push) {
@@ -181,7 +192,7 @@ impl Adoption {
                 effects.disk(DiskOp::Rename { from, to }, Waiter::Required);
             }
         }
-        for name in (0..disk::FOLDERS).map(disk::folder).chain(FOLDERS.iter().rev().map(|it| it.to_string())) {
+        for name in (0..effects::FOLDERS).map(effects::folder).chain(FOLDERS.iter().rev().map(|it| it.to_string())) {
             effects.disk(DiskOp::SyncDir { name }, Waiter::IfPresent);
         }
         effects.disk(DiskOp::SyncDir { name: String::new() }, Waiter::Adoption);
@@ -189,17 +200,17 @@ impl Adoption {
     }
 
     /// Makes the file at `path` the chunk `id`, unless that chunk is here already.
-    fn take(&mut self, path: &str, id: PartId, shelf: &mut Shelf, effects: &mut Effects) {
+    fn take(&mut self, path: &str, id: PartId, records: &mut RecordStore, effects: &mut Effects) {
         let name = path.to_owned();
         self.parts.remove(path);
         // A crash within a rename can leave both names.
-        let op = if has_file(shelf, id) {
+        let op = if has_file(records, id) {
             DiskOp::Remove { name }
         } else {
             DiskOp::Rename { from: name, to: chunk_path(id) }
         };
         effects.disk(op, Waiter::IfPresent);
-        shelf.load_unrecorded(id);
+        records.load_unrecorded(id);
     }
 
     /// Makes the unlisted file with this name and length an unrecorded chunk, which the caller then verifies.
@@ -207,18 +218,18 @@ impl Adoption {
         &mut self,
         name: &str,
         head: &Head,
-        shelf: &mut Shelf,
+        records: &mut RecordStore,
         effects: &mut Effects,
     ) {
         let path = format!("{UNLISTED}/{name}");
-        if self.parts.get(&path) == Some(&head.bytes()) && !has_file(shelf, head.id()) {
-            self.take(&path, head.id(), shelf, effects);
+        if self.parts.get(&path) == Some(&head.bytes()) && !has_file(records, head.id()) {
+            self.take(&path, head.id(), records, effects);
         }
     }
 }
 
-fn has_file(shelf: &Shelf, id: PartId) -> bool {
-    shelf.index().is_unrecorded(id) || shelf.index().chunk(id).is_some()
+fn has_file(records: &RecordStore, id: PartId) -> bool {
+    records.index().is_unrecorded(id) || records.index().chunk(id).is_some()
 }
 
 impl Recorded {

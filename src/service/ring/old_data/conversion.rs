@@ -4,8 +4,9 @@
 //!   wait until the log takes writes -> Import each page of keys -> Open -> delete the keys
 //! ```
 //!
-//! Above level 1, no program of the first ring takes part in the log, so its keys no longer change. Each step can be
-//! repeated by the next leader: the catalog skips a file that it has, and refuses all imports once it is open. Files pause until then.
+//! The import waits for cluster level 2. From then on, no program of the first ring is a member of the log, so its keys
+//! no longer change. Each step can be repeated by the next leader: the catalog skips a file that it has, and refuses
+//! all imports once it is open. Files pause until then.
 
 use super::first_ring::{self, Imported, PREFIX};
 use crate::base::error::CallError;
@@ -15,7 +16,7 @@ use crate::protocol::replicated_map::{Commit, KeyPage, List, ReadResult, Transac
 use crate::service::ring::catalog::{Command, LEVEL, Query};
 use crate::service::ring::member::default_copies;
 use crate::service::ring::member::env::{Env, TIMEOUT};
-use crate::service::ring::member::signal::{Asker, Decided, Host, Signal};
+use crate::service::ring::member::signal::{Host, ProposalResult, Requester, Signal};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -33,18 +34,18 @@ enum Step {
     Nodes,
     Files,
     /// Stores the number of copies of a new ring.
-    Founding,
+    Bootstrapping,
     Opening,
     Deleting,
     Done,
 }
 
-/// See the module.
+/// The progress of the conversion, which the member drives.
 #[derive(Default)]
 pub(in crate::service::ring) struct Conversion {
     step: Step,
     is_waiting: bool,
-    rests_until: Time,
+    paused_until: Time,
     imported: Imported,
     /// The last key that was read.
     after: Option<Bytes>,
@@ -58,10 +59,10 @@ impl Conversion {
     }
 
     pub(in crate::service::ring) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
-        if self.is_waiting || env.now() < self.rests_until || env.it.topology.applied() == 0 {
+        if self.is_waiting || env.now() < self.paused_until || env.shared.topology.applied() == 0 {
             return;
         }
-        if env.it.topology.overview().is_open && !matches!(self.step, Step::Deleting | Step::Done) {
+        if env.shared.topology.overview().is_open && !matches!(self.step, Step::Deleting | Step::Done) {
             *self = Conversion { step: Step::Deleting, ..Conversion::default() };
         }
         let deadline = env.now() + TIMEOUT;
@@ -75,26 +76,26 @@ impl Conversion {
         match self.step {
             Step::Level => env.cx.call(LevelRequest::Read, deadline, Signal::Level),
             Step::Done => return,
-            _ if !env.it.leads => return,
+            _ if !env.shared.leads => return,
             Step::Nodes => env.cx.call(list(first_ring::TOPOLOGY, None), deadline, keys),
             Step::Files | Step::Deleting => env.cx.call(list(PREFIX, self.after.clone()), deadline, keys),
-            Step::Founding => {
+            Step::Bootstrapping => {
                 let Some(commit) = default_copies::decision(env) else { return self.step = Step::Opening };
                 env.cx.call(commit, deadline, |outcome| {
                     Signal::CopiesDecided(matches!(outcome, Ok(TxnOutcome::Done { .. })))
                 });
             }
-            Step::Opening => env.propose(&self.imported.opening(), Asker::Conversion),
+            Step::Opening => env.propose(&self.imported.opening(), Requester::Conversion),
         }
         self.is_waiting = true;
     }
 
-    /// Begins anew after a pause.
+    /// Starts over after a pause.
     fn fail(&mut self, obstacle: Option<String>, now: Time) {
         if let Some(why) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
             log::warn!(target: "nodewright::ring", "files pause until the ring is converted: {why}");
         }
-        *self = Conversion { rests_until: now + PAUSE, obstacle, ..Conversion::default() };
+        *self = Conversion { paused_until: now + PAUSE, obstacle, ..Conversion::default() };
     }
 
     pub(in crate::service::ring) fn level(
@@ -111,7 +112,7 @@ impl Conversion {
         } else {
             // The log raises its level by itself, and warns of what stands in the way.
             *self = Conversion {
-                rests_until: env.now() + PAUSE / 10,
+                paused_until: env.now() + PAUSE / 10,
                 obstacle: status.writes_wait,
                 ..Conversion::default()
             };
@@ -147,21 +148,21 @@ impl Conversion {
             {
                 // A replica that replays its log may not have reached the opening of an existing ring. The list has
                 // made it current, so this query tells whether the ring is really new.
-                (self.step, self.is_waiting) = (Step::Founding, true);
-                env.query(Query::Overview, Consistency::Stale, Asker::Conversion);
+                (self.step, self.is_waiting) = (Step::Bootstrapping, true);
+                env.query(Query::Overview, Consistency::Stale, Requester::Conversion);
             }
             Ok(files) if files.is_empty() => {}
             Ok(files) => {
                 self.is_waiting = true;
-                env.propose(&Command::Import(files), Asker::Conversion);
+                env.propose(&Command::Import(files), Requester::Conversion);
             }
             Err(why) => self.fail(Some(why), env.now()),
         }
     }
 
-    pub(in crate::service::ring) fn decided(&mut self, decided: &Decided, env: &mut Env<'_, '_, impl Host>) {
+    pub(in crate::service::ring) fn on_outcome(&mut self, decided: &ProposalResult, env: &mut Env<'_, '_, impl Host>) {
         match decided {
-            Ok(_) => env.query(Query::Overview, Consistency::Stale, Asker::Conversion),
+            Ok(_) => env.query(Query::Overview, Consistency::Stale, Requester::Conversion),
             Err(_) => self.fail(None, env.now()),
         }
     }
@@ -170,8 +171,9 @@ impl Conversion {
         if is_stored { (self.step, self.is_waiting) = (Step::Opening, false) } else { self.fail(None, now) }
     }
 
-    /// Takes the end of a query. If it `is_answered`, the topology shows the last command.
-    pub(in crate::service::ring) fn found(&mut self, is_answered: bool, now: Time) {
+    /// Takes the end of a query for the overview. If it `is_answered`, the topology shows the effect of the last
+    /// command.
+    pub(in crate::service::ring) fn on_query_result(&mut self, is_answered: bool, now: Time) {
         if is_answered { self.is_waiting = false } else { self.fail(None, now) }
     }
 }

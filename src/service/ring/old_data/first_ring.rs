@@ -44,7 +44,7 @@ pub struct Imported {
 }
 
 impl Imported {
-    /// Returns the files among these entries. `wall_ms` is the present time, from 1970 on.
+    /// Returns the files among these entries. `wall_ms` is the current time, from 1970 on.
     ///
     /// # Errors
     /// An entry cannot be read. It may be the only record of some chunks, so the conversion must stop.
@@ -103,7 +103,7 @@ pub fn file(manifest: &FileManifest, mut members: BTreeSet<NodeId>) -> File {
     let (push, chunks) = (manifest.push, (1..).zip(&manifest.digests).map(chunk).collect());
     let content = Content {
         version: manifest.version,
-        size: manifest.cuts.size(),
+        size: manifest.layout.size(),
         root: manifest.root,
         mtime_ms: manifest.mtime_ms,
         pushes: vec![push],
@@ -111,7 +111,10 @@ pub fn file(manifest: &FileManifest, mut members: BTreeSet<NodeId>) -> File {
         labels: Labels::default(),
         is_restored: manifest.origin.restored,
     };
-    File { content, extents: vec![Extent { push, layout: manifest.cuts, chunks, copies: manifest.replication_factor }] }
+    File {
+        content,
+        extents: vec![Extent { push, layout: manifest.layout, chunks, copies: manifest.replication_factor }],
+    }
 }
 
 #[cfg(test)]

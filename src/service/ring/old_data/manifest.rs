@@ -68,7 +68,7 @@ pub struct FileManifest {
     /// The push that stored this content.
     pub push: PushId,
     /// The file size, the number of parts and their boundaries.
-    pub cuts: PartLayout,
+    pub layout: PartLayout,
     /// The BLAKE3 hash of the whole file, as `b3sum` prints it.
     pub root: Hash,
     /// The nodes that were chosen at the time of the push, one per part. The first is the start node.
@@ -180,8 +180,8 @@ impl Fields {
         Fields {
             version: manifest.version,
             push: manifest.push,
-            size: manifest.cuts.size(),
-            exact: manifest.cuts.is_exact(),
+            size: manifest.layout.size(),
+            exact: manifest.layout.is_exact(),
             root: manifest.root,
             parts: manifest.placement.iter().copied().zip(digests).collect(),
             copies: manifest.replication_factor,
@@ -194,7 +194,7 @@ impl Fields {
         if self.parts.is_empty() || self.parts.len() > SLOTS_MAX || self.version == 0 {
             return Err(ManifestError::Damaged);
         }
-        let cuts = PartLayout::new(self.size, self.parts.len() as u16, self.exact);
+        let layout = PartLayout::new(self.size, self.parts.len() as u16, self.exact);
         let (slots, digests) = self.parts.into_iter().unzip();
         let (version, push, root, copies) = (self.version, self.push, self.root, self.copies);
         let (mtime_ms, state) = (self.mtime_ms, self.state);
@@ -202,7 +202,7 @@ impl Fields {
             name,
             version,
             push,
-            cuts,
+            layout,
             root,
             placement: slots,
             digests,
@@ -246,7 +246,7 @@ pub(crate) mod tests {
             name: FileName::from_bytes(name.as_bytes()).expect("is taken"),
             version,
             push: PushId { incarnation: Incarnation::new(NodeId(7), 1_700_000_000_000), number: version },
-            cuts: PartLayout::new(size, slots.len() as u16, false),
+            layout: PartLayout::new(size, slots.len() as u16, false),
             root: [0xAA; 32],
             placement: slots.iter().copied().map(NodeId).collect(),
             digests: (0..slots.len()).map(|at| [at as u8; 32]).collect(),
@@ -319,7 +319,7 @@ pub(crate) mod tests {
             slots in prop::collection::vec(any::<u64>(), 1..=SLOTS_MAX), exact: bool, until: Option<u64>,
         ) {
             let mut one = manifest(&name, version, size, &slots);
-            one.cuts = PartLayout::new(size, slots.len() as u16, exact);
+            one.layout = PartLayout::new(size, slots.len() as u16, exact);
             one.state = until.map_or(ManifestState::Live, |until_ms| ManifestState::Deleted { until_ms });
             prop_assert_eq!(FileManifest::decode(FILES, &one.key(FILES), &one.encode(), 0), Ok(one.clone()));
             prop_assert_eq!(FileManifest::decode_whole(&one.encode_whole()), Ok(one));

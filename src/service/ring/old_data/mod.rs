@@ -1,4 +1,5 @@
-//! Opens the data of the first ring, which the releases 4a6ecef and c7e58cf wrote. Nothing here serves files.
+//! Converts the data of the *first ring*: the format that the releases 4a6ecef and c7e58cf wrote, with the metadata in
+//! the replicated map and one file for each part. Nothing here serves files.
 //!
 //! | file | content |
 //! |---|---|

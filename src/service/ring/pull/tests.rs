@@ -41,8 +41,8 @@ impl Ring {
     fn new(size: u64, exact: bool, copies: &[Copy]) -> Self {
         let content: Vec<u8> = (0..size).map(|at| (at.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40) as u8).collect();
         let mut one = manifest("a", 1, size, &[1, 2, 3]);
-        one.cuts = PartLayout::new(size, 3, exact);
-        let mut sums = FileHasher::new(one.cuts);
+        one.layout = PartLayout::new(size, 3, exact);
+        let mut sums = FileHasher::new(one.layout);
         sums.push(&content, |_| {});
         (one.root, one.digests) = sums.finish().expect("is whole");
         let holders =
@@ -52,8 +52,8 @@ impl Ring {
     }
 
     fn part(&self, part: u16) -> &[u8] {
-        let from = self.manifest.cuts.start(part) as usize;
-        &self.content[from..from + self.manifest.cuts.bytes(part) as usize]
+        let from = self.manifest.layout.start(part) as usize;
+        &self.content[from..from + self.manifest.layout.bytes(part) as usize]
     }
 
     fn bytes(&self, part: u16, node: NodeId) -> Vec<u8> {
@@ -72,7 +72,7 @@ impl Ring {
             Copy::Other => self.bytes(part, node),
             _ => self.part(part).to_vec(),
         };
-        let mut sums = PartHasher::new(&self.manifest.cuts, part);
+        let mut sums = PartHasher::new(&self.manifest.layout, part);
         sums.push(&listed);
         let sums = sums.finish();
         let info = PartInfo { bytes: listed.len() as u64, sums, checked_ms: None };
@@ -82,7 +82,7 @@ impl Ring {
     /// Whether the part can be read.
     fn is_readable(&self, part: u16) -> bool {
         let copies = self.copies.iter().filter(|((of, _), _)| *of == part);
-        self.manifest.cuts.bytes(part) == 0 || copies.into_iter().any(|(_, copy)| *copy == Copy::Right)
+        self.manifest.layout.bytes(part) == 0 || copies.into_iter().any(|(_, copy)| *copy == Copy::Right)
     }
 }
 
@@ -159,7 +159,7 @@ fn judge(ring: &Ring, offset: u64, length: u64, bug: Option<Bug>, seed: u64) -> 
     if !wanted.starts_with(&out) {
         return Err("a wrong byte".into());
     }
-    let needed: BTreeSet<u16> = ring.manifest.cuts.pieces(offset, length).map(|piece| piece.part).collect();
+    let needed: BTreeSet<u16> = ring.manifest.layout.pieces(offset, length).map(|piece| piece.part).collect();
     match lost {
         None if out.len() < wanted.len() => Err("bytes are missing, and nobody says so".into()),
         None => Ok(()),
@@ -202,7 +202,7 @@ fn what_stands_before_a_lost_part_is_read() {
     }
     let (out, lost, _) = pull(&ring, 0, u64::MAX, None, &mut |below| below - 1);
     assert_eq!(lost.map(|lost| lost.part), Some(3));
-    assert!(out == ring.content[..ring.manifest.cuts.start(3) as usize], "{} bytes", out.len());
+    assert!(out == ring.content[..ring.manifest.layout.start(3) as usize], "{} bytes", out.len());
 }
 
 /// Regression test: if the first copy to answer is corrupt, the pull must wait for the other replica node.

@@ -9,7 +9,7 @@ use super::request_error::{ErrorCode, RequestError};
 /// The first line of `FILE LIST`.
 pub const CSV_HEADER: &str = "name,start,size,version,parts,copies,mtime,root\n";
 
-/// The empty columns behind the name of a folder.
+/// The empty columns after the name of a folder.
 pub(super) const FOLDER_COLUMNS: &str = ",,,,,,,";
 
 /// The reply to `FILE STAT`.
@@ -98,7 +98,8 @@ fn odd(line: &str) -> ClientError {
     ClientError::Unexpected(line.chars().take(100).collect())
 }
 
-/// Splits a line at spaces, after its first word `start`. Each field starts with the key of its position.
+/// Returns the values of a reply line whose first word is `start`. Each further word must begin with the key at its
+/// position, which is removed.
 fn fields<const N: usize>(line: &str, start: &str, keys: [&str; N]) -> Result<[String; N], ClientError> {
     let given = accepted(line)?.split_once(' ').filter(|(word, _)| *word == start);
     let given = given.ok_or_else(|| odd(line))?.1;
@@ -112,7 +113,7 @@ fn number(text: &str, line: &str) -> Result<u64, ClientError> {
 }
 
 impl FileStat {
-    /// The state of a file that has so many `copies`.
+    /// Describes `file`, whose parts have at least `copies` copies.
     pub(crate) fn of(file: &File, copies: u8) -> Self {
         FileStat {
             size: file.content.size,
@@ -172,7 +173,7 @@ impl PushReceipt {
 }
 
 impl RangeHeader {
-    /// `length` bytes of a file.
+    /// Returns the header for `length` bytes of `file`.
     pub fn of(length: u64, file: &File) -> Self {
         RangeHeader { length, size: file.content.size, version: file.content.version }
     }

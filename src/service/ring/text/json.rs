@@ -33,10 +33,10 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum length of a file's labels as JSON, in bytes. A restore must be able to send them in one line again.
 pub(super) const LABELS_BYTES_MAX: usize = 7000;
-/// The share of it for the labels that a completion adds to those of its upload.
+/// The part of that limit which is kept free for the labels that completing an upload adds.
 const ADDED_BYTES_MAX: usize = 1000;
 
-/// The argument of `FILE JSON`. Each variant names its rows, and what follows `OK`.
+/// The argument of `FILE JSON`. The documentation of each variant describes its reply: the rows, and what follows `OK`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[allow(missing_docs, reason = "the variants explain their fields")]
@@ -58,24 +58,24 @@ pub enum JsonRequest {
     AbortUpload { name: FileName, upload: PushId },
     /// Rows of [`UploadPart`](crate::service::ring::catalog::UploadPart), and the upload's tag with whether more follow.
     Parts { name: FileName, upload: PushId, after: u16, limit: u16 },
-    /// Rows of [`UploadRow`](crate::service::ring::catalog::UploadRow), and the id behind which the list goes on.
+    /// Rows of [`UploadRow`](crate::service::ring::catalog::UploadRow), and the id after which the list goes on.
     Uploads { prefix: String, after: Option<PushId> },
     /// The node reads the parts once, to hash the file. The reply is `OK v<version>`.
     CompleteUpload(Box<UploadEnd>),
-    /// Counts as a change of a file, or of all files in a folder. So no node repeats a write of these files for a client
-    /// that has gone. Nothing follows `OK`.
+    /// Sets a write [`Barrier`] for a file, or for all files in a folder. No node then repeats an earlier write of
+    /// these files for a client that has gone. Nothing follows `OK`.
     Barrier(Barrier),
     /// Puts the further writes of this connection into a new [session](self#sessions). Nothing follows `OK`.
     Session(u64),
     /// Ends a session. Nothing follows `OK`.
     EndSession(u64),
-    /// Only the bytes of a range of one extent, also of a content that is not current. No client can send this: a key
-    /// for a name must not read what was deleted there.
+    /// Reads a range of one extent, even if its content is no longer current. The reply has only the bytes. Only
+    /// callers inside the process can send this, because an access key for a name must not read what was deleted there.
     #[serde(skip_deserializing)]
     ReadExtent { name: FileName, push: PushId, offset: u64, length: u64 },
 }
 
-/// Makes a file of some parts of an upload.
+/// Completes a multipart upload: makes a file of the chosen parts.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UploadEnd {
@@ -85,7 +85,7 @@ pub struct UploadEnd {
     /// These are added to the labels of the upload.
     pub labels: Labels,
     pub expected: Option<ExpectedVersion>,
-    /// A folder above `name`, in which some file must be.
+    /// A folder above `name` that must exist, which means that it has a file. For S3, this is the bucket.
     pub folder: FileName,
 }
 
@@ -106,7 +106,7 @@ pub struct LabelledPush {
 pub enum PushTarget {
     /// A file.
     File,
-    /// A file, if this folder above it has some file. Needs a size.
+    /// A file, provided that this folder above it exists. Needs a size.
     InFolder(FileName),
     /// The part of an upload with this number. It keeps only the tag of its labels. Needs a size, and takes no condition.
     Part(PushId, u16),
@@ -166,7 +166,8 @@ impl LabelledPush {
     }
 }
 
-/// A write may ask only for a folder above its file. Any other text would let a key find names outside its prefixes.
+/// Returns whether `folder` lies above `name`. A write may depend on no other folder, or an access key could probe for
+/// names outside its prefixes.
 fn is_in(name: &FileName, folder: &FileName) -> bool {
     folder.as_str().ends_with('/') && name.as_str().starts_with(folder.as_str())
 }

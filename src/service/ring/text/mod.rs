@@ -39,11 +39,11 @@
 //! | `TOPOLOGY WALK` | `<port>-><port>` for each hop, `OK`; `ERR no next hop set`, `ERR walk canceled`, `ERR walk timeout` |
 //! | `FILE LIST` | a CSV ([`reply::CSV_HEADER`]), and closes |
 //! | `FILE LIST <prefix> <after> <limit>` | the same CSV, then `OK`, or `OK after=<name>` where more follow. Both names percent-encoded, `-` for none |
-//! | `FILE LIST-DIR [<prefix> <after> <limit>]` | the same page. All names with a further `/` behind the prefix give one row, with the name up to that `/` and empty columns |
+//! | `FILE LIST-DIR [<prefix> <after> <limit>]` | the same page. All names with a further `/` after the prefix give one row, with the name up to that `/` and empty columns |
 //! | `FILE LIST-DELETED [<prefix> <after> <limit>]` | a page of the deleted files that can be brought back |
 //! | `FILE PUSH <size> <name>`, then the bytes | `FILE <size> bytes split into <n> chunks and distributed`, `STORED <size> <root> v<version> copies=<n> durability=<level>`, `OK` |
 //! | `FILE PUSH-IF <version\|none> <size> <name>`, then the bytes | the same, or `ERR CONFLICT <text>` |
-//! | `stream` in place of `<size>`, then frames | the same. A frame is a line with its length, and so many bytes. The length 0 completes the file. Empty lines before a length are ignored |
+//! | `stream` in place of `<size>`, then frames | the same. A frame is a line with its length, and that many bytes. The length 0 completes the file. Empty lines before a length are ignored |
 //! | `FILE PUSH json <JSON>`, then the bytes, then a line with labels | the same: see [`json`] |
 //! | `FILE JSON <JSON>` | labels, folders, uploads and sessions: see [`json`] |
 //! | `NODE SIGNING-KEYS <2\|4>` | the [signing keys](crate::base::access_key::AccessKey::signing_key) for S3 signatures of that version, encoded, in lines of hexadecimal digits; `OK`. No access key may ask |
@@ -75,14 +75,19 @@
 //! | `AUTH` with a wrong token | the connection is closed |
 //! | every other line | the next line is read |
 //!
-//! A stream has no verb of its own, because a node of an earlier release would read the frames after an unknown verb as
-//! requests. After an invalid size, it closes the connection.
+//! A stream has no verb of its own. A node of an earlier release would read the frames after an unknown verb as
+//! requests, whereas it closes the connection after an invalid size.
+//!
+//! # Files
+//!
+//! `request` has the requests as values, `parser` reads them from a connection, and [`json`] has those with a JSON
+//! argument. [`reply`] writes the replies, and [`client_replies`] reads them. `request_error` is what a node answers
+//! after a failure, and `client_error` what a client returns.
 
 mod client_error;
 pub mod client_replies;
 mod expected_version;
 pub mod json;
-mod parse;
 mod parser;
 pub mod reply;
 mod request;
@@ -92,6 +97,5 @@ mod tests;
 
 pub use client_error::ClientError;
 pub use expected_version::ExpectedVersion;
-pub use parse::parse;
-pub use parser::{HEADER_BYTES_MAX, ParsedInput, RequestParser};
+pub use parser::{HEADER_BYTES_MAX, ParsedInput, RequestParser, parse};
 pub use request::{AfterError, ChunkName, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX};

@@ -29,7 +29,7 @@ pub struct ListRequest {
     pub after: Vec<u8>,
     /// Maximum number of names in the page.
     pub limit: u32,
-    /// Whether all names with a further `/` behind the prefix give one row for their folder.
+    /// Whether all names with a further `/` after the prefix give one row for their folder.
     pub by_folder: bool,
 }
 

@@ -57,18 +57,18 @@ impl FirstRing {
         let nodes = Vec::from_iter(placement.iter().zip(NAMES).map(|(node, name)| (node, name, false)));
         self.put(TOPOLOGY.into(), postcard::to_vec(&nodes).expect("is encoded"));
         for (number, (name, content, folder)) in (1..).zip(CONTENTS) {
-            let (cuts, push) = (
+            let (layout, push) = (
                 PartLayout::new(content.len() as u64, 3, true),
                 PushId { incarnation: Incarnation::new(NodeId(5), 1), number },
             );
-            let mut sums = FileHasher::new(cuts);
+            let mut sums = FileHasher::new(layout);
             sums.push(content.as_bytes(), |_| {});
             let (root, digests) = sums.finish().expect("is whole");
             let manifest = FileManifest {
                 name: FileName::from_bytes(name.as_bytes()).expect("is valid"),
                 version: number,
                 push,
-                cuts,
+                layout,
                 root,
                 placement: placement.clone(),
                 digests,
@@ -84,7 +84,7 @@ impl FirstRing {
                 self.write_part(
                     &manifest,
                     part,
-                    &content.as_bytes()[cuts.start(part) as usize..cuts.start(part + 1) as usize],
+                    &content.as_bytes()[layout.start(part) as usize..layout.start(part + 1) as usize],
                     folder,
                     log,
                 );
@@ -95,7 +95,7 @@ impl FirstRing {
 
     fn write_part(&mut self, manifest: &FileManifest, part: u16, bytes: &[u8], folder: &str, log: &mut Vec<u8>) {
         let (id, name, mut sums) =
-            (PartId { push: manifest.push, part }, manifest.name.clone(), PartHasher::new(&manifest.cuts, part));
+            (PartId { push: manifest.push, part }, manifest.name.clone(), PartHasher::new(&manifest.layout, part));
         let file =
             if folder == "content" { name.part_file(part, 3) } else { format!("{}.part-{part:03}-of-003", id.push) };
         self.write(usize::from(part) - 1, &format!("{folder}/{file}"), bytes.into());

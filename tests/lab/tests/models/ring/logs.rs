@@ -92,7 +92,7 @@ impl Logs {
             name: name(),
             version: 1,
             push: part().push,
-            cuts: PartLayout::new(9, nodes.count_ones() as u16, false),
+            layout: PartLayout::new(9, nodes.count_ones() as u16, false),
             root: [0; 32],
             placement: ids(nodes),
             digests: each(nodes).map(|_| [0; 32]).collect(),

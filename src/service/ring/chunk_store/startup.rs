@@ -1,19 +1,17 @@
-//! Reads the folder at the start of a node.
+//! Rebuilds the store's index from its directory when the node starts.
 //!
 //! ```text
 //!   FORMAT -> EXTENT -> list all folders -> each pack, the newest first: its index, or else the pack itself
 //! ```
 //!
-//! An index counts only if `EXTENT` has its checksum and the present length of its pack.
+//! An index file is trusted only if `EXTENT` has its checksum and the current length of its pack.
 
 use super::call::Config;
-use super::disk::{Effects, FOLDERS, STAGE, Waiter, chunk_id, folder};
-use super::names::{self, Names};
-use super::pack_list::{PACK_LIST, PackList};
-use super::pack_reader::PackReader;
-use super::packs::{PACKS, Packs, index_path, numbered, pack_path, write_index};
+use super::effects::{Effects, FOLDERS, STAGE, Waiter, chunk_id, folder};
+use super::packs::{PACK_LIST, PACKS, PackList, PackReader, Packs, index_path, numbered, pack_path, write_index};
 use super::record::{Place, Summary, decode_checked};
-use super::shelf::Shelf;
+use super::record_store::RecordStore;
+use super::visible_names::{self, VisibleNames};
 use crate::base::error::Fault;
 use crate::component::{DiskDone, DiskOp};
 use crate::service::ring::ids::PartId;
@@ -31,7 +29,7 @@ const VERSION: u32 = 2;
 enum Step {
     #[default]
     Format,
-    /// With the bytes so far.
+    /// Reads the list of packs, of which these bytes have arrived.
     PackList(Vec<u8>),
     List(String),
     Index {
@@ -42,21 +40,22 @@ enum Step {
     Pack(PackReader),
 }
 
-/// The machines of a store that has read its folder.
+/// The parts of the store that startup has built.
 pub(super) struct Started {
-    pub(super) shelf: Shelf,
-    pub(super) names: Names,
+    pub(super) records: RecordStore,
+    pub(super) names: VisibleNames,
     pub(super) adoption: Adoption,
 }
 
-/// See the module.
+/// The progress of the startup, which has one disk operation in flight at a time.
 #[derive(Default)]
-pub(super) struct Start {
+pub(super) struct Startup {
     config: Config,
     step: Step,
-    unlisted: Vec<String>,
+    /// The directories that are not listed yet.
+    folders_to_list: Vec<String>,
     list: PackList,
-    /// The packs with their lengths.
+    /// The packs that are not read yet, with their lengths.
     unread: BTreeMap<u32, u32>,
     /// The numbers of the indexes without a pack.
     orphans: Vec<u32>,
@@ -68,17 +67,17 @@ pub(super) struct Start {
     has_first_log: bool,
     /// The places that the newer packs have deleted.
     deleted: BTreeSet<Place>,
-    shelf: Shelf,
+    records: RecordStore,
 }
 
-impl Start {
+impl Startup {
     pub(super) fn new(config: Config, effects: &mut Effects) -> Self {
-        effects.disk(Step::Format.operation(), Waiter::Start);
+        effects.disk(Step::Format.operation(), Waiter::Startup);
         let named = ["", PACKS].into_iter().chain(adoption::FOLDERS).map(String::from);
-        Start { config, unlisted: named.chain((0..FOLDERS).map(folder)).collect(), ..Start::default() }
+        Startup { config, folders_to_list: named.chain((0..FOLDERS).map(folder)).collect(), ..Startup::default() }
     }
 
-    /// Takes the result of the last operation. Returns the machines of the store when all is read.
+    /// Takes the result of the last operation. Returns the parts of the store once everything is read.
     ///
     /// # Errors
     /// The disk has failed, or a newer version has written the folder.
@@ -91,7 +90,7 @@ impl Start {
         let Some(next) = self.take(step, result, effects)?.or_else(|| self.next_file()) else {
             return Ok(Some(std::mem::take(self).finish(effects)));
         };
-        effects.disk(next.operation(), Waiter::Start);
+        effects.disk(next.operation(), Waiter::Startup);
         self.step = next;
         Ok(None)
     }
@@ -129,7 +128,7 @@ impl Start {
                     Some((checksum, summaries)) if Some(checksum) == listed => self.load(&summaries),
                     _ => return Ok(Some(Step::Pack(PackReader::new(pack, length)))),
                 }
-                self.shelf.packs_mut().set_closed(pack, listed);
+                self.records.packs_mut().set_closed(pack, listed);
             }
             Step::Pack(mut reader) => {
                 if !reader.take(bytes).map_err(|error| broken(&pack_path(reader.pack()), error))? {
@@ -143,7 +142,7 @@ impl Start {
 
     fn next_file(&mut self) -> Option<Step> {
         let index = |(pack, length)| Step::Index { pack, length, so_far: Vec::new() };
-        self.unlisted.pop().map(Step::List).or_else(|| self.unread.pop_last().map(index))
+        self.folders_to_list.pop().map(Step::List).or_else(|| self.unread.pop_last().map(index))
     }
 
     fn pack_read(&mut self, reader: &PackReader, effects: &mut Effects) {
@@ -153,29 +152,29 @@ impl Start {
         let index = reader.gap().is_none().then(|| write_index(pack, &summaries, effects));
         if let Some(error) = reader.gap() {
             effects.disk(DiskOp::Sync { name: pack_path(pack) }, Waiter::Nobody);
-            self.shelf.findings_mut().read_failed(&pack_path(pack), error);
-            self.shelf.packs_mut().set_partly_known(pack);
+            self.records.faults_mut().read_failed(&pack_path(pack), error);
+            self.records.packs_mut().set_partly_known(pack);
         }
-        self.shelf.packs_mut().set_closed(pack, index);
+        self.records.packs_mut().set_closed(pack, index);
         self.load(&summaries);
     }
 
     fn finish(self, effects: &mut Effects) -> Started {
-        let Start { config, files, parts, has_format, has_first_log, mut shelf, list, orphans, .. } = self;
-        files.into_keys().for_each(|id| shelf.load_unrecorded(id));
-        list.unreadable.into_iter().for_each(|id| shelf.set_unreadable(id));
-        // The list takes over the numbers of the orphans.
-        shelf.save_list(effects);
+        let Startup { config, files, parts, has_format, has_first_log, mut records, list, orphans, .. } = self;
+        files.into_keys().for_each(|id| records.load_unrecorded(id));
+        list.unreadable.into_iter().for_each(|id| records.set_unreadable(id));
+        // Save the list before the orphaned indexes go: they may be the only trace of the highest pack number.
+        records.save_list(effects);
         orphans.into_iter().for_each(|pack| effects.disk(DiskOp::Remove { name: index_path(pack) }, Waiter::Nobody));
-        let is_visible = |path: &&String| names::FOLDERS.iter().any(|folder| path.starts_with(folder));
-        let names = Names::new(config.visible_parts, parts.keys().filter(is_visible).cloned().collect());
+        let is_visible = |path: &&String| visible_names::FOLDERS.iter().any(|folder| path.starts_with(folder));
+        let names = VisibleNames::new(config.visible_parts, parts.keys().filter(is_visible).cloned().collect());
         let is_first = has_first_log || !has_format && !parts.is_empty();
         if !has_format && !is_first {
             // A full disk must not keep the node from deleting. The next start tries again.
             effects.disk(write_format(), Waiter::Nobody);
         }
         let adoption = Adoption::new(parts, is_first.then_some((has_format, write_format())), effects);
-        Started { shelf, names, adoption }
+        Started { records, names, adoption }
     }
 
     fn packs_listed(&mut self, files: &[(String, u64)]) {
@@ -183,12 +182,14 @@ impl Start {
         self.orphans = numbered(files, ".index").into_keys().filter(|pack| !self.unread.contains_key(pack)).collect();
         let highest = self.unread.keys().chain(&self.orphans).copied().fold(self.list.highest, u32::max);
         let packs = Packs::new(self.config.pack_bytes, highest, self.unread.clone().into_iter());
-        self.shelf = Shelf::new(packs, self.config);
-        // A crash within a deletion can leave an orphan too. Only a list tells that from a loss.
+        self.records = RecordStore::new(packs, self.config);
+        // An index without a pack may mean a lost pack, or a crash during its deletion. Only the list can tell, so
+        // without one assume a loss.
         let lost = if self.list.highest > 0 { self.list.lost(&self.unread) } else { self.orphans.clone() };
         for pack in lost {
-            self.shelf.findings_mut().pack_lost(pack);
-            // The pack may have had the deletions of damaged records, which the other indexes would bring back.
+            self.records.faults_mut().pack_lost(pack);
+            // Distrust all index files. The lost pack may have held the tombstones of damaged records, which those
+            // files would bring back.
             self.list.packs.clear();
         }
     }
@@ -216,21 +217,21 @@ impl Start {
         for &(place, summary) in summaries.iter().rev() {
             match summary {
                 _ if self.deleted.remove(&place) => continue,
-                Summary::Deletion(target) if self.shelf.packs().contains(target.pack) => {
+                Summary::Deletion(target) if self.records.packs().contains(target.pack) => {
                     _ = self.deleted.insert(target)
                 }
                 Summary::Chunk { record, file_bytes: Some(bytes), .. }
-                    if self.shelf.index().place(&summary).is_none() =>
+                    if self.records.index().place(&summary).is_none() =>
                 {
                     if self.files.get(&record.part) != Some(&bytes) {
-                        self.shelf.load_useless(place);
+                        self.records.load_without_file(place);
                         continue;
                     }
                     self.files.remove(&record.part);
                 }
                 _ => {}
             }
-            self.shelf.load(place, summary);
+            self.records.load(place, summary);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The effects of the store's machines: disk operations and answers. The component performs the effects in order.
+//! The effects that the parts of the store ask for, and the paths of large chunks.
 
 use super::call::StoreError;
 use super::call::{Ask, Response};
@@ -17,15 +17,16 @@ pub(in crate::service::ring) const STAGE: &str = "stage";
 
 pub(super) type Outcome = Result<(Response, Bytes), StoreError>;
 
-/// Who waits for a disk operation.
+/// The part of the store that gets the result of a disk operation.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::service::ring) enum Waiter {
-    /// Nobody, but a failure restarts the node.
+    /// No part needs the result, but a failure restarts the node.
     Required,
-    /// As `Required`, but the file may be gone.
+    /// Like `Required`, but a missing file is no failure.
     IfPresent,
+    /// The result is ignored.
     Nobody,
-    Start,
+    Startup,
     Adoption,
     /// The put with this number.
     Write(u64),
@@ -36,23 +37,23 @@ pub(in crate::service::ring) enum Waiter {
     Compaction,
     /// The write of the list of packs.
     PackList,
-    /// A look into the folder of the packs.
-    RollCall,
-    /// The read of a byte near the end of this pack, which was not zero when it was written.
+    /// The listing of the packs' directory.
+    PackCheck,
+    /// The read of the last non-zero byte that was written to this pack. A zero shows that the pack was truncated.
     PackEnd(u32),
     FileCheck,
-    Names,
-    Ballast,
+    VisibleNames,
+    DiskReserve,
     Quarantine,
 }
 
-/// See the module.
+/// Disk operations and answers, which the component performs in order.
 #[derive(Default)]
 pub(in crate::service::ring) struct Effects {
     pub(super) operations: Vec<(DiskOp, Waiter)>,
     pub(super) answers: Vec<(Reply<Ask>, Outcome)>,
     /// A write has found the disk full.
-    pub(super) lacks_room: bool,
+    pub(super) lacks_space: bool,
 }
 
 impl Effects {
@@ -67,7 +68,7 @@ impl Effects {
     /// Converts the error of a write, and notes a full disk.
     pub(super) fn refusal(&mut self, error: &io::Error) -> StoreError {
         let is_full = error.kind() == ErrorKind::StorageFull;
-        self.lacks_room |= is_full;
+        self.lacks_space |= is_full;
         if is_full { StoreError::Full } else { StoreError::Disk(error.to_string()) }
     }
 }

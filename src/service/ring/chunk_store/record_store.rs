@@ -1,38 +1,45 @@
-//! The recorded chunks and labels. Each change becomes a record, and one batch of records is under way at a time.
+//! The record store: turns each change of a chunk or a label into a record, writes the records in batches, and indexes
+//! them. One batch is in flight at a time, and takes these steps:
 //!
 //! ```text
-//!   sync the folders of new files -> write the records -> sync the pack -> change the index -> answer
+//!   sync the directories of new files -> write the records -> sync the pack -> update the index -> answer
 //! ```
+//!
+//! In this order, a crash never leaves a durable record of a strict put without its file, and no such put is answered
+//! before its record is durable.
 
-use super::call::StoreError;
-use super::call::{Ask, Config, Damage, Label, Mark, Response};
-use super::disk::{Effects, Waiter, chunk_path, folder, path_in};
-use super::findings::Findings;
-use super::index::Index;
-use super::packs::{Packs, pack_path};
-use super::quarantine::QUARANTINE;
+use super::call::{Ask, Config, Damage, Held, Label, Mark, Response, StoreError};
+use super::disk_space::QUARANTINE;
+use super::effects::{Effects, Waiter, chunk_path, folder, path_in};
+use super::packs::{PackReader, Packs, pack_path};
 use super::record::{Chunk, Place, Record, Summary, stamp};
+use crate::base::words::counted;
 use crate::component::{DiskOp, Reply};
+use crate::service::ring::catalog::ChunkRecord;
 use crate::service::ring::durability::Durability;
 use crate::service::ring::ids::{PartId, PushId};
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::RangeInclusive;
 
-/// Further chunks are refused while so many bytes wait.
+/// Further chunks are refused while this many bytes wait for a batch.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 
 /// A caller, and its answer once its record is as durable as it has asked.
 pub(super) type Caller = (Reply<Ask>, Response);
 
+/// Why a record is written, which decides what happens once it is.
 enum Purpose {
     Chunk(Caller),
-    /// A part of the first ring.
+    /// A chunk that is converted from the old format.
     Adopted,
-    /// Deletes the record that the caller's record replaces.
+    /// The tombstone of the record that the caller's put has replaced. The caller waits for it.
     Replaces(Caller),
     /// A compaction moves the record from this place.
     Copy(Place),
-    /// The last record of a compaction.
+    /// The last record of the compaction of this pack. Once it is synced, the pack is deleted.
     Empties(u32),
     Other,
 }
@@ -40,17 +47,17 @@ enum Purpose {
 struct Batch {
     records: Vec<(Record, Purpose)>,
     places: Vec<Place>,
-    /// The result of the write, while the sync is under way.
+    /// The result of the write, while the sync is in flight.
     written: Option<Result<(), StoreError>>,
     syncs: bool,
 }
 
-/// See the module.
+/// The records of all chunks and labels: those on the disk, and those that wait for a batch.
 #[derive(Default)]
-pub(in crate::service::ring) struct Shelf {
+pub(in crate::service::ring) struct RecordStore {
     index: Index,
     packs: Packs,
-    findings: Findings,
+    faults: DiskFaults,
     queue: Vec<(Record, Purpose)>,
     queued_bytes: usize,
     batch: Option<Batch>,
@@ -64,15 +71,15 @@ pub(in crate::service::ring) struct Shelf {
     /// The stamps of the labels that wait or are being written; `None` if the label is no longer wanted.
     new_labels: BTreeMap<PushId, Option<u64>>,
     is_compacting: bool,
-    /// A write has failed, and only a caller or the next retry starts another.
+    /// Set after a failed write. The next batch then waits for a new put or the next maintenance round.
     is_paused: bool,
     #[cfg_attr(not(feature = "lab"), allow(dead_code, reason = "only for planted bugs"))]
     config: Config,
 }
 
-impl Shelf {
+impl RecordStore {
     pub(super) fn new(packs: Packs, config: Config) -> Self {
-        Shelf { packs, config, ..Shelf::default() }
+        RecordStore { packs, config, ..RecordStore::default() }
     }
 
     pub(in crate::service::ring) fn index(&self) -> &Index {
@@ -87,15 +94,16 @@ impl Shelf {
         &mut self.packs
     }
 
-    pub(super) fn findings_mut(&mut self) -> &mut Findings {
-        &mut self.findings
+    pub(super) fn faults_mut(&mut self) -> &mut DiskFaults {
+        &mut self.faults
     }
 
     pub(super) fn save_list(&mut self, effects: &mut Effects) {
         self.packs.save_list(self.index.unreadable(), effects);
     }
 
-    /// Adds a record at the start. The records come newest first, so the oldest of a chunk counts in the end.
+    /// Adds a record that startup has read. Records come newest first, so the oldest record of a chunk ends up as the
+    /// live one.
     pub(super) fn load(&mut self, place: Place, summary: Summary) {
         self.packs.count(place, &summary);
         if let Some(newer) = self.index.insert(place, summary) {
@@ -107,8 +115,9 @@ impl Shelf {
         self.index.insert_unrecorded(id);
     }
 
-    /// Deletes a record at the start. Otherwise it would outrank the record of a later put.
-    pub(super) fn load_useless(&mut self, place: Place) {
+    /// Deletes a record whose file startup has found missing or incomplete. As the older record, it would otherwise win
+    /// over a later put at the next startup.
+    pub(super) fn load_without_file(&mut self, place: Place) {
         self.queue.push((Record::Deletion(place), Purpose::Other));
     }
 
@@ -151,7 +160,7 @@ impl Shelf {
         self.is_paused = false;
     }
 
-    /// Records a part of the first ring, whose file is durable at its new path.
+    /// Records a chunk that is converted from the old format. Its file must be durable at its new path.
     pub(in crate::service::ring) fn adopt(&mut self, chunk: Chunk) {
         if self.index.chunk(chunk.head.id()).is_none() {
             self.queue.push((Record::Chunk(chunk), Purpose::Adopted));
@@ -190,7 +199,7 @@ impl Shelf {
 
     /// Removes a record that cannot be read. The file of a large chunk may still be intact.
     pub(super) fn lose_record(&mut self, id: PartId, mark: Mark) {
-        self.index.set_harmed(id.push);
+        self.index.set_damaged(id.push);
         if self.index.mark(id) == mark && self.forget(id) {
             self.index.insert_unrecorded(id);
         }
@@ -212,11 +221,11 @@ impl Shelf {
     }
 
     /// Marks the chunks of a pack whose records were not `read`. Returns whether there are any.
-    pub(super) fn pack_failed(&mut self, pack: u32, read: &BTreeSet<Place>, error: &io::Error) -> bool {
+    fn pack_failed(&mut self, pack: u32, read: &BTreeSet<Place>, error: &io::Error) -> bool {
         let unread = Vec::from_iter(self.index.chunks_in(pack).filter(|(_, place)| !read.contains(place)));
         unread.iter().for_each(|(id, _)| self.index.set_unreadable(*id));
         if !unread.is_empty() {
-            self.findings.read_failed(&pack_path(pack), error);
+            self.faults.read_failed(&pack_path(pack), error);
         }
         !unread.is_empty()
     }
@@ -224,9 +233,9 @@ impl Shelf {
     /// Answers [`TakeDamage`](super::call::TakeDamage).
     pub(super) fn take_damage(&mut self, is_complete: bool) -> (Damage, Vec<PushId>) {
         if is_complete {
-            self.packs.dispense_with_unknown();
+            self.packs.give_up_unread_records();
         }
-        (self.findings.report(self.index.unreadable().len() as u64, is_complete), self.index.take_harmed())
+        (self.faults.report(self.index.unreadable().len() as u64, is_complete), self.index.take_damaged())
     }
 
     // --- labels ---
@@ -238,7 +247,7 @@ impl Shelf {
         if wanted == present || wanted.is_none() && before.is_some_and(|it| it.log != log) {
             return;
         }
-        // Of two labels the older would count, so it goes first.
+        // Startup takes the older of two labels, so its tombstone must be written before the new label.
         if let Some(place) = self.index.remove_label(push) {
             self.delete_record(place, Purpose::Other);
         }
@@ -255,8 +264,8 @@ impl Shelf {
         self.is_compacting
     }
 
-    /// Copies those of a pack's records that still count, and then deletes the pack.
-    pub(super) fn compact(&mut self, pack: u32, records: impl Iterator<Item = (Place, Record)>) {
+    /// Queues copies of a pack's live records. The pack is deleted once they are synced.
+    fn compact(&mut self, pack: u32, records: impl Iterator<Item = (Place, Record)>) {
         for (place, record) in records {
             match record.summary() {
                 Summary::Deletion(_) if planted!(self.config.mutant, DropsDeletions) => {}
@@ -267,7 +276,8 @@ impl Shelf {
                 _ => {}
             }
         }
-        // This record deletes nothing. It makes sure that a newer pack exists, so that no number is used again.
+        // This tombstone deletes nothing. It ensures that a newer pack exists on the disk, so that a restart does not
+        // reuse the number of this one.
         self.queue.push((Record::Deletion(Place { pack, offset: 0, bytes: 0 }), Purpose::Empties(pack)));
         (self.is_compacting, self.needs_sync) = (true, true);
     }
@@ -297,10 +307,11 @@ impl Shelf {
         self.is_paused = false;
     }
 
-    /// Starts the next batch, unless one is under way.
+    /// Starts the next batch, unless one is in flight.
     pub(super) fn flush(&mut self, effects: &mut Effects) {
-        // A repaired copy must not land in the pack that has failed. And a full disk gets no batch that closes a pack.
-        if self.batch.is_none() && (self.packs.is_open_suspect() || self.packs.is_room_short()) {
+        // Closing normally follows a batch, but two cases cannot wait. A repaired copy must not go into a pack that has
+        // failed a read. And a full disk takes no more batches, so its open pack would never be compacted.
+        if self.batch.is_none() && (self.packs.is_open_suspect() || self.packs.is_space_low()) {
             self.packs.close_if_due(effects);
         }
         if self.batch.is_some() || self.is_paused || self.queue.is_empty() && !self.needs_sync {
@@ -342,7 +353,7 @@ impl Shelf {
     pub(super) fn disk_done(&mut self, result: io::Result<()>, effects: &mut Effects) -> io::Result<()> {
         let Some(mut batch) = self.batch.take() else { return Ok(()) };
         let written = match (batch.written.take(), result) {
-            // The next write would create the pack again, without the records that the index names.
+            // Fatal: the next write would create the pack again, but without the records that the index points to.
             (None, Err(error)) if error.kind() == ErrorKind::NotFound => return Err(error),
             (None, result) if batch.syncs => {
                 batch.written = Some(result.map_err(|error| effects.refusal(&error)));
@@ -391,7 +402,7 @@ impl Shelf {
             (Purpose::Empties(pack), _) => {
                 self.is_compacting = false;
                 if self.packs.remove(pack, self.index.unreadable(), effects) {
-                    self.findings.pack_lost(pack);
+                    self.faults.pack_lost(pack);
                     self.index.remove_pack(pack);
                 }
             }
@@ -432,5 +443,276 @@ impl Shelf {
                 self.queue.push((record, purpose));
             }
         }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(in crate::service::ring) struct IndexedChunk {
+    pub(super) place: Place,
+    pub(super) has_file: bool,
+    /// The length of that file.
+    file_bytes: u64,
+    pub(super) log: u64,
+    pub(super) since: u64,
+    pub(super) checked_ms: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct IndexedLabel {
+    pub(super) place: Place,
+    pub(super) log: u64,
+    pub(super) stamp: u64,
+}
+
+/// Maps each chunk and each label to the position of its live record.
+#[derive(Default)]
+pub(in crate::service::ring) struct Index {
+    chunks: BTreeMap<PartId, IndexedChunk>,
+    labels: BTreeMap<PushId, IndexedLabel>,
+    /// Large chunks whose records are lost, or were never written.
+    unrecorded: BTreeSet<PartId>,
+    /// Chunks whose last read failed. They stay until a good copy replaces them, because the error may be transient.
+    unreadable: BTreeSet<PartId>,
+    /// Pushes that have lost a chunk or a label, and are still to be reported to the member.
+    damaged: BTreeSet<PushId>,
+}
+
+pub(in crate::service::ring) fn parts_of(push: PushId) -> RangeInclusive<PartId> {
+    PartId { push, part: 0 }..=PartId { push, part: u16::MAX }
+}
+
+impl Index {
+    pub(super) fn len(&self) -> usize {
+        self.chunks.len()
+    }
+
+    pub(in crate::service::ring) fn chunk(&self, id: PartId) -> Option<IndexedChunk> {
+        self.chunks.get(&id).copied()
+    }
+
+    pub(super) fn label(&self, push: PushId) -> Option<IndexedLabel> {
+        self.labels.get(&push).copied()
+    }
+
+    pub(in crate::service::ring) fn is_unrecorded(&self, id: PartId) -> bool {
+        self.unrecorded.contains(&id)
+    }
+
+    /// Returns the position of the live record of this chunk or label.
+    pub(super) fn place(&self, summary: &Summary) -> Option<Place> {
+        match summary {
+            Summary::Chunk { record, .. } => self.chunk(record.part).map(|chunk| chunk.place),
+            Summary::Label { push, .. } => self.label(*push).map(|label| label.place),
+            Summary::Deletion(_) => None,
+        }
+    }
+
+    /// Makes this record the live one. Returns the position of the record that it replaces.
+    pub(super) fn insert(&mut self, place: Place, summary: Summary) -> Option<Place> {
+        match summary {
+            Summary::Chunk { record: ChunkRecord { part, log, since }, checked_ms, file_bytes } => {
+                self.unrecorded.remove(&part);
+                let (has_file, file_bytes) = (file_bytes.is_some(), file_bytes.unwrap_or(0));
+                let chunk = IndexedChunk { place, has_file, file_bytes, log, since, checked_ms };
+                self.chunks.insert(part, chunk).map(|before| before.place)
+            }
+            Summary::Label { push, log, stamp } => {
+                self.labels.insert(push, IndexedLabel { place, log, stamp }).map(|before| before.place)
+            }
+            Summary::Deletion(_) => None,
+        }
+    }
+
+    /// Adds a file that no record names.
+    fn insert_unrecorded(&mut self, id: PartId) {
+        if !self.chunks.contains_key(&id) {
+            self.unrecorded.insert(id);
+        }
+    }
+
+    pub(super) fn set_checked(&mut self, id: PartId, at_ms: u64) {
+        self.chunks.entry(id).and_modify(|chunk| chunk.checked_ms = at_ms);
+    }
+
+    pub(super) fn unreadable(&self) -> &BTreeSet<PartId> {
+        &self.unreadable
+    }
+
+    pub(super) fn set_unreadable(&mut self, id: PartId) {
+        if self.chunks.contains_key(&id) && self.unreadable.insert(id) {
+            self.damaged.insert(id.push);
+        }
+    }
+
+    fn set_readable(&mut self, id: PartId) {
+        self.unreadable.remove(&id);
+    }
+
+    fn set_damaged(&mut self, push: PushId) {
+        self.damaged.insert(push);
+    }
+
+    fn take_damaged(&mut self) -> Vec<PushId> {
+        std::mem::take(&mut self.damaged).into_iter().collect()
+    }
+
+    /// Iterates over the chunks that are recorded in a pack. This reads the whole index.
+    fn chunks_in(&self, pack: u32) -> impl Iterator<Item = (PartId, Place)> {
+        self.chunks.iter().map(|(id, chunk)| (*id, chunk.place)).filter(move |(_, place)| place.pack == pack)
+    }
+
+    /// Iterates over the large chunks, with their lengths. This reads the whole index.
+    pub(super) fn with_files(&self) -> impl Iterator<Item = (PartId, u64)> {
+        self.chunks.iter().filter(|(_, chunk)| chunk.has_file).map(|(id, chunk)| (*id, chunk.file_bytes))
+    }
+
+    fn remove_chunk(&mut self, id: PartId) -> Option<Place> {
+        self.unreadable.remove(&id);
+        self.unrecorded.remove(&id);
+        self.chunks.remove(&id).map(|chunk| chunk.place)
+    }
+
+    fn remove_label(&mut self, push: PushId) -> Option<Place> {
+        self.labels.remove(&push).map(|label| label.place)
+    }
+
+    /// Forgets the records of a pack that is gone. This reads the whole index.
+    fn remove_pack(&mut self, pack: u32) {
+        for (id, chunk) in self.chunks.extract_if(.., |_, chunk| chunk.place.pack == pack) {
+            self.unrecorded.extend(chunk.has_file.then_some(id));
+            self.unreadable.remove(&id);
+            self.damaged.insert(id.push);
+        }
+        self.damaged.extend(self.labels.extract_if(.., |_, label| label.place.pack == pack).map(|(push, _)| push));
+    }
+
+    pub(super) fn mark(&self, id: PartId) -> Mark {
+        Mark(self.chunk(id).map(|chunk| (chunk.place.pack, chunk.place.offset)))
+    }
+
+    pub(super) fn held(&self, push: PushId) -> impl Iterator<Item = Held> {
+        let recorded = self.chunks.range(parts_of(push)).map(|(&id, chunk)| Held {
+            id,
+            record: Some(ChunkRecord { part: id, log: chunk.log, since: chunk.since }),
+            is_whole: !self.unreadable.contains(&id),
+            is_unreadable: self.unreadable.contains(&id),
+            mark: Mark(Some((chunk.place.pack, chunk.place.offset))),
+            checked_ms: Some(chunk.checked_ms).filter(|at_ms| *at_ms > 0),
+        });
+        let without =
+            |&id| Held { id, record: None, is_whole: false, is_unreadable: false, mark: Mark(None), checked_ms: None };
+        recorded.chain(self.unrecorded.range(parts_of(push)).map(without))
+    }
+
+    /// Returns the first push after `after` that has a chunk here.
+    pub(super) fn next_push(&self, after: Option<PushId>) -> Option<PushId> {
+        let range = (after.map_or(Unbounded, |push| Excluded(*parts_of(push).end())), Unbounded);
+        let recorded = self.chunks.range(range).next().map(|(id, _)| id);
+        recorded.into_iter().chain(self.unrecorded.range(range).next()).map(|id| id.push).min()
+    }
+
+    pub(super) fn next_label(&self, after: Option<PushId>) -> Option<(PushId, Place)> {
+        self.labels.range((after.map_or(Unbounded, Excluded), Unbounded)).next().map(|(push, it)| (*push, it.place))
+    }
+
+    #[cfg(feature = "lab")]
+    pub(super) fn places(&self) -> impl Iterator<Item = Place> + Clone {
+        self.chunks.values().map(|chunk| chunk.place).chain(self.labels.values().map(|label| label.place))
+    }
+
+    #[cfg(feature = "lab")]
+    pub(super) fn nth_chunk(&self, nth: usize) -> Option<(PartId, IndexedChunk)> {
+        self.chunks.iter().nth(nth.checked_rem(self.chunks.len())?).map(|(id, chunk)| (*id, *chunk))
+    }
+}
+
+/// Frees the space of deleted records: reads the emptiest pack, so that the [`RecordStore`] can copy its live records
+/// and delete it. A pack that has failed a read is compacted too, which finds all its bad records.
+#[derive(Default)]
+pub(super) struct Compaction {
+    reading: Option<PackReader>,
+}
+
+impl Compaction {
+    /// Begins to read a pack, if one is worth it.
+    pub(super) fn begin(&mut self, records: &RecordStore, effects: &mut Effects) {
+        if self.reading.is_none()
+            && !records.is_compacting()
+            && let Some((pack, bytes)) = records.packs().worth_compacting()
+        {
+            self.read(PackReader::new(pack, bytes), effects);
+        }
+    }
+
+    fn read(&mut self, reader: PackReader, effects: &mut Effects) {
+        effects.disk(reader.next_read(), Waiter::Compaction);
+        self.reading = Some(reader);
+    }
+
+    pub(super) fn disk_done(&mut self, result: io::Result<Bytes>, records: &mut RecordStore, effects: &mut Effects) {
+        let Some(mut reader) = self.reading.take() else { return };
+        let pack = reader.pack();
+        let refusal = match reader.take(result) {
+            Ok(false) => return self.read(reader, effects),
+            Ok(true) => None,
+            Err(error) if is_shortage(&error) => return records.packs_mut().postpone(pack),
+            Err(error) => Some(error),
+        };
+        let read = || BTreeSet::from_iter(reader.records().map(|(place, _)| place));
+        // A read error may be transient, and the unread bytes may hold the last copy of a chunk. So the pack stays
+        // until those chunks are replaced.
+        match refusal.as_ref().or(reader.gap()).is_some_and(|error| records.pack_failed(pack, &read(), error)) {
+            true => records.packs_mut().postpone(pack),
+            false => records.compact(pack, reader.records()),
+        }
+    }
+}
+
+/// Returns whether a read has failed for lack of memory or descriptors, which says nothing about its file.
+fn is_shortage(error: &io::Error) -> bool {
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+    matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
+        || matches!(error.kind(), ErrorKind::OutOfMemory | ErrorKind::Interrupted | ErrorKind::WouldBlock)
+}
+
+/// Counts the faults of this disk since the node started, and describes them for the operator.
+#[derive(Default)]
+pub(super) struct DiskFaults {
+    read_errors: u64,
+    lost_packs: u64,
+    /// The newest fault, until the node has all its copies again.
+    last: Option<String>,
+    /// Whether that fault is still to be reported to the member.
+    is_new: bool,
+}
+
+impl DiskFaults {
+    pub(super) fn read_failed(&mut self, path: &str, error: &io::Error) {
+        self.read_errors += 1;
+        self.note(format!("{path} cannot be read: {error}"));
+    }
+
+    pub(super) fn pack_lost(&mut self, pack: u32) {
+        self.lost_packs += 1;
+        self.note(format!("{} is missing or has lost records", pack_path(pack)));
+    }
+
+    fn note(&mut self, text: String) {
+        if self.last.as_ref() != Some(&text) {
+            log::warn!(target: "nodewright::ring_holder", "{text}: check this disk");
+        }
+        (self.last, self.is_new) = (Some(text), true);
+    }
+
+    /// Describes the disk, given its number of `unreadable` chunks. `is_complete` says that the node lacks no copy.
+    fn report(&mut self, unreadable: u64, is_complete: bool) -> Damage {
+        if !std::mem::take(&mut self.is_new) && is_complete && unreadable == 0 {
+            self.last = None;
+        }
+        let before_start = || (unreadable > 0).then(|| format!("{} cannot be read", counted(unreadable, "file part")));
+        let advice = "Check its disk. Until their repair, these copies do not count";
+        let warning = self.last.clone().or_else(before_start).map(|cause| format!("{cause}. {advice}"));
+        Damage { unreadable, read_errors: self.read_errors, lost_packs: self.lost_packs, warning, ..Damage::default() }
     }
 }

@@ -1,7 +1,8 @@
-//! Chooses a member for the leader's work while a node without a ring leads the log.
+//! Chooses a member for the leader's work if the log is led by a node that runs no ring.
 //!
-//! The deputy is the first live node of the ring. A catalog that is not open has no nodes, so every member tries to open it.
-//! A wrong choice is as harmless as a former leader that still acts: the catalog refuses outdated commands.
+//! The acting leader is the first live node of the ring. A catalog that is not open has no nodes, so then every member
+//! tries to open it. A wrong choice is as harmless as a deposed leader that still acts: the catalog refuses outdated
+//! commands.
 
 use super::env::Env;
 use super::signal::Host;
@@ -10,19 +11,20 @@ use crate::base::time::Time;
 use crate::service::ring::netmap::NodeStatus;
 use std::time::Duration;
 
-/// Time in which a leader with a ring enters it, or imports more files of the first ring.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// A leader that runs a ring shows that within this time: it enters the ring, or imports more files from the old
+/// format.
+const TAKEOVER_AFTER: Duration = Duration::from_secs(3);
 
-/// See the module.
+/// What this node knows about the log's leader.
 #[derive(Default)]
-pub(super) struct Deputy {
+pub(super) struct ActingLeader {
     leader: Option<NodeId>,
     /// Since when the leader has shown no sign of a ring.
     idle_since: Time,
     catalog_bytes: u64,
 }
 
-impl Deputy {
+impl ActingLeader {
     pub(super) fn follow(&mut self, leader: Option<NodeId>, now: Time) {
         (self.leader, self.idle_since) = (leader, now);
     }
@@ -31,17 +33,18 @@ impl Deputy {
         self.leader.is_some()
     }
 
-    /// Returns whether this node does the leader's work. While the conversion `is_blocked`, no leader can show its ring.
+    /// Returns whether this node does the leader's work. While the conversion `is_blocked`, even a leader with a ring
+    /// does nothing, so that time does not count.
     pub(super) fn leads(&mut self, is_blocked: bool, env: &Env<'_, '_, impl Host>) -> bool {
-        let (topology, overview) = (&env.it.topology, env.it.topology.overview());
+        let (topology, overview) = (&env.shared.topology, env.shared.topology.overview());
         if self.leader.is_none_or(|leader| leader == env.me() || topology.get(leader).is_some()) {
             return self.leader == Some(env.me());
         }
         let has_grown = std::mem::replace(&mut self.catalog_bytes, overview.bytes) < overview.bytes;
-        if !overview.is_open && !env.it.leads && (has_grown || is_blocked) {
+        if !overview.is_open && !env.shared.leads && (has_grown || is_blocked) {
             self.idle_since = env.now();
         }
         let first = topology.present().map(|it| it.node).find(|node| env.status(*node) != NodeStatus::Dead);
-        env.now().since(self.idle_since) >= PATIENCE && (!overview.is_open || first == Some(env.me()))
+        env.now().since(self.idle_since) >= TAKEOVER_AFTER && (!overview.is_open || first == Some(env.me()))
     }
 }

@@ -1,13 +1,13 @@
 //! Shows the chunks of current files as `content/<key>.part-002-of-003` on their owners, and in `backup/` elsewhere.
 //!
-//! A large chunk gets a link, a small one a copy. Only people read these names, so nothing is synced, and a failure costs
-//! only the name. Each start makes all names again.
+//! A large chunk gets a link, a small one a copy. Only people read these names, so nothing is synced, and a failure
+//! loses only the name. Each startup creates all names again.
 
 use super::call::Labelled;
-use super::disk::{Effects, LARGE_BYTES, Waiter, chunk_path};
-use super::index::Index;
+use super::effects::{Effects, LARGE_BYTES, Waiter, chunk_path};
 use super::reads::read_record;
 use super::record::{Place, Record};
+use super::record_store::Index;
 use crate::component::DiskOp;
 use crate::service::ring::ids::{PartId, PushId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,32 +15,33 @@ use std::sync::Arc;
 
 pub(super) const FOLDERS: [&str; 2] = ["content", "backup"];
 
-/// The link and the copy that get a visible name next. They differ, so that no write goes through a link that has remained.
+/// The temporary names of a new link and a new copy. They differ, because writing a copy through a leftover link would
+/// overwrite a chunk.
 const NEXT_LINK: &str = "ring/link";
 const NEXT_COPY: &str = "ring/copy";
 
-/// See the module.
+/// The visible names that exist, and those that are being created.
 #[derive(Default)]
-pub(super) struct Names {
+pub(super) struct VisibleNames {
     shows_small: bool,
     /// The push of each path. Two contents of one file compete for the same paths.
     owners: BTreeMap<Arc<str>, PushId>,
     paths: BTreeMap<PushId, Vec<Arc<str>>>,
     /// Pushes whose names need not be made again.
     fresh: BTreeSet<PushId>,
-    /// Paths from before the start that no push has claimed yet.
+    /// Paths that were found at startup, and that no push has asked for yet.
     unclaimed: BTreeSet<String>,
     /// Small chunks that are being read for their copies.
     copying: VecDeque<(Place, PushId, Arc<str>)>,
 }
 
-impl Names {
+impl VisibleNames {
     pub(super) fn new(shows_small: bool, unclaimed: BTreeSet<String>) -> Self {
-        Names { shows_small, unclaimed, ..Names::default() }
+        VisibleNames { shows_small, unclaimed, ..VisibleNames::default() }
     }
 
-    /// Lets the next [`Names::set`] make the names of this push again, or of all.
-    pub(super) fn doubt(&mut self, push: Option<PushId>) {
+    /// Makes the next [`VisibleNames::set`] create the names of this push again, or with `None` those of all pushes.
+    pub(super) fn invalidate(&mut self, push: Option<PushId>) {
         match push {
             Some(push) => _ = self.fresh.remove(&push),
             None => self.fresh.clear(),
@@ -77,7 +78,7 @@ impl Names {
             if chunk.has_file {
                 replace(&path, NEXT_LINK, DiskOp::link(&chunk_path(id), NEXT_LINK.into()), effects);
             } else {
-                effects.disk(read_record(chunk.place), Waiter::Names);
+                effects.disk(read_record(chunk.place), Waiter::VisibleNames);
                 self.copying.push_back((chunk.place, *push, path));
             }
         }
@@ -87,7 +88,7 @@ impl Names {
         }
     }
 
-    /// Writes the copy of the small chunk that was read next.
+    /// Takes the record of the oldest chunk in `copying`, and writes its copy.
     pub(super) fn disk_done(&mut self, bytes: &[u8], effects: &mut Effects) {
         if let Some((place, push, path)) = self.copying.pop_front()
             && self.owners.get(&path) == Some(&push)
@@ -111,9 +112,11 @@ impl Names {
     }
 }
 
-/// Gives `path` to the file that `create` makes as `next`. So a name never lacks.
+/// Gives `path` to the file that `create` makes as `next`. The rename is atomic, so the name never disappears
+/// meanwhile.
 fn replace(path: &str, next: &str, create: DiskOp, effects: &mut Effects) {
-    // A rename between two names of one file leaves both, and so may a crash.
+    // Remove `next` before and after. A crash can leave it behind, and so does a rename between two links to the same
+    // file.
     let remove = DiskOp::Remove { name: next.into() };
     for op in [remove.clone(), create, DiskOp::Rename { from: next.into(), to: path.into() }, remove] {
         effects.disk(op, Waiter::Nobody);
