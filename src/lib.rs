@@ -124,7 +124,7 @@ pub mod machine {
     pub use crate::protocol::own_machines::{
         Applied, Committed, MachineStopped, OwnMachines, Propose, Read, ReadCluster, ReadTime, StateMachine, Versions,
     };
-    pub use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
+    pub use crate::protocol::replicated_log::{Consistency, IdempotencyKey, KeyFromText};
 }
 
 /// The replicated map: keys and values on all voters, with transactions and watches.
@@ -135,8 +135,8 @@ pub mod machine {
 pub mod map {
     pub use crate::node::{Lease, MapHandle};
     pub use crate::protocol::replicated_log::{
-        Consistency, DisksFull, FencingToken, GroupMember, IdempotencyKey, LEVEL_MAX, LevelStatus, LogLeader,
-        NodeVersion, ReplicaDisabled, ReplicaStatus,
+        Consistency, DisksFull, FencingToken, GroupMember, IdempotencyKey, KeyFromText, LEVEL_MAX, LevelStatus,
+        LogLeader, NodeVersion, ReplicaDisabled, ReplicaStatus,
     };
     pub use crate::protocol::replicated_map::{
         Condition, KeyChange, KeyPage, KeyValue, MapChanges, Operation, ReadResult, Transaction, TxnError, TxnOutcome,
@@ -209,7 +209,7 @@ pub mod map {
 /// HTTP server need the feature `http`.
 #[cfg(feature = "documents")]
 pub mod documents {
-    pub use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
+    pub use crate::protocol::replicated_log::{Consistency, IdempotencyKey, KeyFromText};
     #[cfg(feature = "http")]
     pub use crate::service::documents::api::Http;
     pub use crate::service::documents::api::{

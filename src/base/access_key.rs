@@ -22,7 +22,7 @@ pub const READ_PAUSE: Duration = Duration::from_millis(100);
 /// Why a key is refused that no majority confirms.
 pub const UNCONFIRMED: &str = "this node reaches no majority, so it cannot tell whether the key is still valid";
 /// Why an unknown key is refused.
-pub const UNKNOWN: &str = "the access key is wrong, or was removed";
+pub const UNKNOWN: &str = super::error::texts::ACCESS_KEY_UNKNOWN;
 
 /// The start of each key's text.
 const MARK: &str = "nwa1-";

@@ -102,7 +102,7 @@ pub enum Encoding {
 #[non_exhaustive]
 pub enum EncodingError {
     /// The value's `Serialize` has failed, or the value would not arrive as it is.
-    #[error("cannot be encoded: {0}")]
+    #[error("{start}: {0}", start = super::error::texts::CANNOT_BE_ENCODED)]
     Encode(String),
     /// The bytes are no value of the type.
     #[error("cannot be decoded: {0}")]

@@ -4,7 +4,7 @@ use super::CliError;
 use super::cluster_args::{ClusterArgs, connect};
 use super::terminal::Terminal;
 use super::values::duration;
-use crate::base::error::{CallError, Effect};
+use crate::base::error::{CallError, Effect, texts};
 use crate::base::settings::Setting;
 use crate::base::words::list;
 use crate::node::Node;
@@ -176,10 +176,7 @@ fn records_limits(log_dir: &Path) -> bool {
 }
 
 fn failed(error: CallError) -> CliError {
-    // The name of the request means nothing to an operator.
-    let lacks = "has no replicated log";
-    let text = error.to_string().replace(&format!("has no {}", log::REQUEST), lacks);
-    let message = text.replace(&format!("refused {}", log::REQUEST), "says");
+    let message = texts::without_request_name(&error.to_string(), log::REQUEST);
     match error.effect() {
         Effect::NotDone => CliError::failed(message),
         _ => CliError { status: 3, message: format!("{message}. The command is safe to repeat") },

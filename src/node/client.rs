@@ -8,6 +8,7 @@
 
 use super::services::STATS;
 use crate::base::error::CallError;
+use crate::base::error::texts::{self, Cause};
 use crate::base::id::Kind;
 use crate::base::time::CENTURY;
 use crate::protocol::request::{Message, Params, ReplyStatus, service_name};
@@ -224,15 +225,14 @@ impl NodeClient {
         let node = link.node_name().to_string();
         match outcome {
             Ok((ReplyStatus::Done, answer)) => CallAttempt::Answered(Ok(answer)),
-            Ok((ReplyStatus::NoHandler, _)) => CallAttempt::NotDone(format!("{node} has no {name}")),
-            Ok((ReplyStatus::Busy, _)) => CallAttempt::NotDone(format!("{node} is busy")),
+            Ok((ReplyStatus::NoHandler, _)) => CallAttempt::NotDone(texts::no_service(&node, name)),
+            Ok((ReplyStatus::Busy, _)) => CallAttempt::NotDone(texts::node_busy(&node)),
             // A removed node still accepts connections.
-            #[cfg(feature = "replicated_log")]
-            Ok((ReplyStatus::Refused(why), _)) if why.contains(crate::protocol::replicated_log::DISABLED) => {
-                CallAttempt::NotDone(format!("{node} refused {name}: {why}"))
+            Ok((ReplyStatus::Refused(why), _)) if Cause::ReplicaDisabled.is_in(&why) => {
+                CallAttempt::NotDone(texts::refused_by(&node, name, &why))
             }
             Ok((ReplyStatus::Refused(why), _)) => {
-                CallAttempt::Answered(Err(CallError::Refused(format!("{node} refused {name}: {why}"))))
+                CallAttempt::Answered(Err(CallError::Refused(texts::refused_by(&node, name, &why))))
             }
             Ok((ReplyStatus::Failed(why), _)) => {
                 CallAttempt::Answered(Err(CallError::Failed(format!("{name} at {node}: {why}"))))

@@ -1,7 +1,8 @@
 //! Errors of starting a node and of sending a message.
 
 use crate::base::encoding::Encoding;
-use crate::base::error::Effect;
+use crate::base::error::texts::{CANNOT_BE_ENCODED, Cause, WOULD_NOT_ARRIVE};
+use crate::base::error::{Effect, ErrorKind};
 use crate::component::WiringReport;
 use crate::protocol::delivery::Delivery;
 use thiserror::Error;
@@ -44,11 +45,11 @@ pub enum SendError {
         most: usize,
     },
     /// A value of this type could not be encoded.
-    #[error("not sent: a value of type {0} cannot be encoded; for `#[serde(flatten)]`, {SELECT_SELF_DESCRIBING}")]
+    #[error("not sent: a value of type {0} {CANNOT_BE_ENCODED}; for `#[serde(flatten)]`, {SELECT_SELF_DESCRIBING}")]
     Unencodable(&'static str),
     /// The receiver would get another value, or none, because the encoding cannot carry this value.
     #[error(
-        "not sent: this value of type {type_name} would not arrive as it is: {why}; {}",
+        "not sent: this value of type {type_name} {WOULD_NOT_ARRIVE}: {why}; {}",
         match .encoding {
             Encoding::Compact => SELECT_SELF_DESCRIBING,
             Encoding::SelfDescribing => "change that part of the type",
@@ -83,6 +84,17 @@ pub enum SendError {
 }
 
 impl SendError {
+    /// Returns the cause.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            SendError::NotComposed(_) | SendError::NotProvided { .. } => ErrorKind::NoSuchComponent,
+            SendError::WindowFull { .. } => ErrorKind::Overloaded,
+            SendError::TooLarge { .. } => ErrorKind::InvalidInput,
+            SendError::Unencodable(_) | SendError::WouldNotArrive { .. } => ErrorKind::Unencodable,
+            SendError::UnknownNode(..) | SendError::BetweenIncarnations | SendError::Stopping => ErrorKind::Unavailable,
+        }
+    }
+
     /// Returns whether the data changed: always [`Effect::NotDone`].
     pub fn effect(&self) -> Effect {
         Effect::NotDone
@@ -107,6 +119,11 @@ pub enum StartError {
 }
 
 impl StartError {
+    /// Returns whether another node runs in the data directory.
+    pub(crate) fn is_directory_in_use(&self) -> bool {
+        matches!(self, StartError::Refused { why, .. } if Cause::DirectoryInUse.is_in(why))
+    }
+
     /// Returns whether the data changed: always [`Effect::NotDone`].
     pub fn effect(&self) -> Effect {
         Effect::NotDone

@@ -2,7 +2,7 @@
 
 #[cfg(feature = "tokio")]
 use super::tokio_runtime::TokioRuntime;
-use crate::base::error::CallError;
+use crate::base::error::{CallError, texts};
 use crate::base::id::Kind;
 use crate::base::time::Time;
 use crate::component::call::outcome;
@@ -270,7 +270,7 @@ pub(super) fn missing(component: &str) -> CallError {
         _ if component.starts_with("actor.") => ".has_actors(..)",
         _ => ".has_component(..)",
     };
-    CallError::Refused(format!("this node has no {component}: add it with {builder_call}"))
+    CallError::Refused(texts::not_composed(component, builder_call))
 }
 
 impl fmt::Debug for NodeHandle {

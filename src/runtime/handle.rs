@@ -13,6 +13,7 @@ use super::tasks;
 use super::transport::Links;
 use crate::base::codec::Batch;
 use crate::base::error::CallError;
+use crate::base::error::texts::NO_SUCH_COMPONENT;
 use crate::base::event::{AnyEvent, EventType};
 use crate::base::id::{Incarnation, Kind, MessageId};
 use crate::base::time::Time;
@@ -371,7 +372,7 @@ fn gather(live: &ActiveIncarnation, to: usize, call: ErasedInput) {
 }
 
 fn no_such_component() -> CallError {
-    CallError::Refused("this node has no such component".to_owned())
+    CallError::Refused(format!("this node {NO_SUCH_COMPONENT}"))
 }
 
 /// Calls a node without keeping it alive, so that the node's own callbacks and tasks can hold it.

@@ -3,6 +3,7 @@
 use super::disk;
 use super::disk_reserve::{Reserve, lacks_room};
 use super::transport::{FileLock, private};
+use crate::base::error::texts::{DIRECTORY_IN_USE, USE_OWN_DIRECTORY};
 use crate::base::id::IncarnationNumber;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -26,7 +27,7 @@ pub(super) struct IncarnationCounter {
 #[derive(Debug, thiserror::Error)]
 pub enum DirError {
     /// Another process uses the directory.
-    #[error("the directory {0} is in use by another node: give each node a directory of its own")]
+    #[error("the directory {0} {DIRECTORY_IN_USE}{USE_OWN_DIRECTORY}")]
     InUse(PathBuf),
     /// The incarnation file does not contain a number.
     #[error("{0} holds no number: put a number greater than every earlier incarnation into it, or remove it")]

@@ -14,6 +14,7 @@ use super::request_totals::RequestTotals;
 use super::timers::{Deadline, Timers};
 use crate::base::codec::{BatchBuilder, put_item};
 use crate::base::error::CallError;
+use crate::base::error::texts::NO_SUCH_COMPONENT;
 use crate::base::event::AnyEvent;
 use crate::base::id::{Incarnation, Kind};
 use crate::base::time::Time;
@@ -222,7 +223,7 @@ impl ComponentOutbox<'_> {
         if self.live.index(to).is_some() {
             self.item(to, item(reply_to));
         } else {
-            let refused = CallError::Refused("this node has no such component".to_owned());
+            let refused = CallError::Refused(format!("this node {NO_SUCH_COMPONENT}"));
             self.defer(PendingEffect::Answer(reply_to, Err(refused)));
         }
     }

@@ -9,6 +9,7 @@ use super::world::World;
 use crate::base::codec::{BatchBuilder, put_item};
 use crate::base::envelope::Content;
 use crate::base::error::CallError;
+use crate::base::error::texts::NO_SUCH_COMPONENT;
 use crate::base::event::AnyEvent;
 use crate::base::id::Kind;
 use crate::base::time::Time;
@@ -234,7 +235,7 @@ impl World {
             }
             None => {
                 self.nodes[node].pending.pop();
-                self.answered(node, reply_to, Err(CallError::Refused("the node has no such component".into())));
+                self.answered(node, reply_to, Err(CallError::Refused(format!("the node {NO_SUCH_COMPONENT}"))));
             }
         }
     }

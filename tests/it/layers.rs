@@ -1,6 +1,9 @@
 //! Checks the layout of the sources, including inline paths: imports point to lower layers, a service is imported only
 //! by what is built on it, and pure code uses no threads, sockets, files or clocks.
 
+#[path = "error_texts.rs"]
+mod error_texts;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;

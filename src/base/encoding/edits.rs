@@ -156,6 +156,7 @@ impl<'a> Trials<'a> {
             self.readers.entry((path, key.hash())).or_insert_with(|| {
                 let (at, entry) = (map.parts().next()?.range().start, [key.bytes(), value.bytes()].concat());
                 let why = (self.rejection)(&with_entries(self.bytes, map.range().start, at..at, &entry, 1))?;
+                // Only the text tells: serde's errors have no kinds.
                 Some(why.strip_prefix("duplicate field `")?.strip_suffix('`')?.into())
             });
         }

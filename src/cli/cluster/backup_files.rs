@@ -121,8 +121,8 @@ impl<'a> FileCopier<'a> {
                 Err(Unread::Failed(_)) => {}
             }
         }
+        self.gaps.has_lost_race |= matches!(outcome, Err(Unread::Gone));
         let why = if let Err(Unread::Failed(why)) = outcome { why } else { DELETED.into() };
-        self.gaps.has_lost_race |= why == DELETED;
         self.gaps.missing.push((head.name, why));
         Ok(())
     }

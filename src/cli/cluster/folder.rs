@@ -1,6 +1,6 @@
 //! Runs the directory of a stopped node in this process, as a cluster of one.
 
-use crate::base::error::CallError;
+use crate::base::error::{CallError, texts};
 use crate::cli::CliError;
 use crate::cli::new_group::new_group;
 use crate::cli::store_folder::Layout;
@@ -71,7 +71,7 @@ impl OpenFolder {
         prepare(node.opens_any_log(dir));
         let in_use = |error| {
             let why = if let StartError::Refused { why, .. } = error { why } else { error.to_string() };
-            let cause = why.trim_end_matches(": give each node a directory of its own");
+            let cause = texts::without_directory_advice(&why);
             CliError::failed(format!("{cause}. If a node runs there, stop it first"))
         };
         let folder = OpenFolder { node: node.start().map_err(in_use)?, secret, token };

@@ -1,10 +1,11 @@
 //! Asks the other members of a stopped node's cluster whether that cluster still works.
 
 use super::remote::Remote;
+use crate::base::error::texts::Cause;
 use crate::base::words::list;
 use crate::cli::CliError;
 use crate::cli::cluster_args::security_of;
-use crate::protocol::replicated_log::{DISABLED, GroupFounded, VOTERS_MAX};
+use crate::protocol::replicated_log::{GroupFounded, VOTERS_MAX};
 use crate::runtime::transport::client::ClientLink;
 use crate::runtime::transport::{PeerAddr, Security, last_addresses};
 use std::collections::BTreeSet;
@@ -120,7 +121,7 @@ fn visit(name: &str, address: SocketAddr, security: &Security, cluster: u64) -> 
             match Remote::connect_within(&nodes, true, PATIENCE) {
                 Ok(_) if !is_other => Found::Majority,
                 Ok((remote, _)) if remote.name() == name => Found::Successor,
-                Err(error) if !is_other && !error.message.contains(DISABLED) => Found::Waiting,
+                Err(error) if !is_other && !Cause::ReplicaDisabled.is_in(&error.message) => Found::Waiting,
                 _ => Found::Nothing,
             }
         }

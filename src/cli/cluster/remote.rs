@@ -1,6 +1,6 @@
 //! Sends requests to the cluster service of one node.
 
-use crate::base::error::{CallError, Effect};
+use crate::base::error::{CallError, Effect, ErrorKind, texts};
 use crate::cli::CliError;
 use crate::cli::cluster_args::{each_node, unanswered};
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, SERVICE, encoded};
@@ -85,7 +85,7 @@ impl Remote {
     /// Returns `None` if the node has no overview.
     pub(super) fn overview(&mut self) -> Result<Option<Overview>, CliError> {
         match self.0.overview() {
-            Err(CallError::Refused(why)) if why.contains(" has no ") => Ok(None),
+            Err(error) if error.kind() == ErrorKind::NoSuchComponent => Ok(None),
             overview => overview.map(Some).map_err(failed),
         }
     }
@@ -120,9 +120,6 @@ impl Remote {
 }
 
 fn failed(error: CallError) -> CliError {
-    // The name of the service means nothing to an operator.
-    let (service, lacks) = (service_name(SERVICE), "has no replicated log");
-    let text = error.to_string().replace(&format!("has no {service}"), lacks);
-    let message = text.replace(&format!("refused {service}"), "says").replace(&format!("{service} at "), "");
+    let message = texts::without_request_name(&error.to_string(), &service_name(SERVICE));
     CliError { status: if error.effect() == Effect::NotDone { 1 } else { 3 }, message }
 }

@@ -280,7 +280,7 @@ impl<'a> Restoring<'a, '_> {
                 Ok(())
             }
             // The index of a large collection takes longer than one request.
-            Err(problem) if problem.message.contains("is still being built") => {
+            Err(problem) if problem.is_index_still_building() => {
                 self.check_stop().and_then(|()| self.create_index(collection, spec))
             }
             reply => {

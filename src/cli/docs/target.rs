@@ -254,7 +254,7 @@ impl StoreArgs {
             no_documents::check(dir)?;
         }
         let running = node.has_http("127.0.0.1:0").start().map_err(|error| {
-            match error.to_string().contains("is in use by another node") {
+            match error.is_directory_in_use() {
                 true => CliError::failed(format!(
                     "{} is in use by another node (nothing was done): name a server with --at, or wait for the other command",
                     dir.display()

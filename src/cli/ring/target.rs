@@ -187,11 +187,9 @@ impl RingTarget<'_> {
     pub(super) fn failed(&self, error: &ClientError, name: Option<&str>) -> CliError {
         let (status, code) = status_and_code(error);
         if !self.json {
-            // The refusal of an access key explains itself.
-            let lacks_token = error.code() == Some(ErrorCode::Auth) && !error.to_string().contains(" key ");
             let missing = "the ring's token is missing or wrong (nothing was done): name its file with --token-file, or \
                            the directory of a running node with --dir";
-            return CliError { status, message: if lacks_token { missing.into() } else { error.to_string() } };
+            return CliError { status, message: if error.lacks_token() { missing.into() } else { error.to_string() } };
         }
         let mut told = json!({ "problem": { "code": code, "message": error.to_string(), "state": error.effect() } });
         name.into_iter().for_each(|name| told["name"] = name.into());

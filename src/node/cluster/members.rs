@@ -5,10 +5,11 @@ use super::super::handle::NodeHandle;
 use super::super::running::Running;
 use super::messages::LOCAL_TIMEOUT;
 use crate::base::error::CallError;
+use crate::base::error::texts::{Cause, DISABLED};
 use crate::base::id::NodeId;
 use crate::base::time::CENTURY;
 use crate::base::words::list;
-use crate::protocol::replicated_log::{DISABLED, REMOVED, ReadNames, ReadOutcome};
+use crate::protocol::replicated_log::{ReadNames, ReadOutcome};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -206,7 +207,7 @@ impl Running {
     }
 
     fn is_removed(&self) -> bool {
-        self.log_status().is_ok_and(|log| log.unusable.as_deref() == Some(REMOVED))
+        self.log_status().is_ok_and(|log| log.unusable.is_some_and(|why| Cause::ReplicaRemoved.is_in(&why)))
     }
 
     /// Returns the members, with all changes that were acknowledged before.

@@ -4,6 +4,7 @@ use super::super::handle::NodeHandle;
 use super::super::message_body::{BodyType, EXPECTED_ANSWER, MessageBody, decode, encode};
 use super::responder::{Respond, Responder};
 use crate::base::error::Effect;
+use crate::base::error::texts::NO_SUCH_HANDLER;
 use crate::base::id::{Incarnation, Kind};
 use crate::component::Waiter;
 use crate::protocol::request::{self, ComponentRoute, HandlerReply, Params, Request, service_name};
@@ -178,7 +179,7 @@ impl Handlers {
     pub(super) fn find(&self, request: &Request) -> Result<Handler, HandlerReply> {
         self.read(|by_kind| {
             let Some(Versions { handlers, .. }) = by_kind.get(&request.kind) else {
-                return Err(HandlerReply::Refused("there is no such handler".into()));
+                return Err(HandlerReply::Refused(NO_SUCH_HANDLER.into()));
             };
             let found = handlers.iter().find(|(version, _)| version.is_none_or(|version| version == request.version));
             found.map(|(_, handler)| handler.clone()).ok_or_else(|| {

@@ -4,18 +4,17 @@ use super::NODES_MAX;
 use super::report::{BudgetUse, Contact, LogFacts, NodeReport};
 use super::round::{Received, Round};
 use super::values::RepairProgress;
+use crate::base::error::texts::Cause;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::component::{Finding, Proof, Zones};
 #[cfg(feature = "replicated_log")]
-use crate::protocol::replicated_log::{REMOVED, VOTERS_MAX};
+use crate::protocol::replicated_log::VOTERS_MAX;
 use std::collections::BTreeMap;
 
 /// Without the log, no joined node ever gets a vote.
 #[cfg(not(feature = "replicated_log"))]
 const VOTERS_MAX: usize = 0;
-#[cfg(not(feature = "replicated_log"))]
-const REMOVED: &str = "";
 
 fn has_free_vote(voters: usize) -> bool {
     (0..VOTERS_MAX).contains(&voters)
@@ -100,7 +99,7 @@ impl<'a> SurveyedNode<'a> {
     }
 
     pub fn is_removed(&self) -> bool {
-        self.log().is_some_and(|log| log.disabled.as_deref() == Some(REMOVED))
+        self.log().and_then(|log| log.disabled.as_deref()).is_some_and(|why| Cause::ReplicaRemoved.is_in(why))
     }
 }
 

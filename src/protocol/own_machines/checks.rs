@@ -2,6 +2,7 @@
 
 use super::digest::Digest;
 use crate::base::encoding::{Layout, join};
+use crate::base::error::texts::STATES_DIFFER;
 use crate::base::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -36,7 +37,7 @@ impl Checks {
     /// The command is refused for this reason.
     pub(super) fn admit(&mut self, time_ms: u64, bytes: usize) -> Result<u64, String> {
         if let Some(index) = self.diverged {
-            return Err(format!("stopped at index {index}: {DIFFERENT}"));
+            return Err(format!("stopped at index {index}: {STATES_DIFFER}"));
         }
         if self.is_full() {
             return Err("too many commands wait for a majority of the voters to run this machine: add it there".into());
@@ -138,7 +139,3 @@ impl Checks {
             .fold(0, join)
     }
 }
-
-/// Why a machine has stopped on all nodes.
-pub(super) const DIFFERENT: &str = "the replicas have different states, so `apply` uses a clock, random numbers, the \
-    order of a hash map or a field that snapshots lack, or it has changed";

@@ -10,7 +10,7 @@ use super::machine::StateMachine;
 use super::slot::{Slot, Stop, applied};
 use super::{CHANNEL, NAME};
 use crate::base::encoding::from_described;
-use crate::base::error::{CallError, Fault};
+use crate::base::error::{CallError, ErrorKind, Fault, texts};
 use crate::base::event::{Event, EventType};
 use crate::base::id::{Kind, NodeId};
 use crate::base::time::Time;
@@ -282,19 +282,18 @@ impl OwnMachines {
     }
 
     fn requires<M: StateMachine>(&self) -> Result<(), CallError> {
-        let why = match self.types.get(M::NAME) {
+        const ADD: &str = ".has_state_machine(..)";
+        Err(CallError::Refused(match self.types.get(M::NAME) {
             Some(kind) if kind.is::<M>() => return Ok(()),
-            Some(_) => "runs another type under the name",
-            None => "has no state machine",
-        };
-        Err(CallError::Refused(format!("this node {why} '{}': add it with .has_state_machine(..)", M::NAME)))
+            Some(_) => format!("this node runs another type under the name '{}': add it with {ADD}", M::NAME),
+            None => texts::not_composed(format_args!("state machine '{}'", M::NAME), ADD),
+        }))
     }
 
     fn proposal<M: StateMachine>(&mut self, call: Propose<M>) -> Result<(log::ProposeDated, Echo), CallError> {
         self.requires::<M>()?;
-        let (body, content, echo) = call.command.map_err(|why| {
-            CallError::Refused(format!("a command of '{}' cannot be stored ({why}): correct its type", M::NAME))
-        })?;
+        let (body, content, echo) =
+            call.command.map_err(|why| CallError::Refused(texts::unencodable_command(M::NAME, why)))?;
         // A repeated call has another time, and its hash maps have another order.
         let key = call.key.map(|key| RequestKey::new(key, &encoded(&(M::NAME, content))));
         let first_state =
@@ -331,7 +330,7 @@ fn stopped(name: &str, stop: &Stop) -> String {
 fn commit<M: StateMachine>(propose: log::ProposeDated, echo: Echo, reply: Reply<Propose<M>>, cx: Cx<'_, '_>) {
     cx.call(propose, reply.deadline(), move |done| {
         let done = done.map_err(|error| match error {
-            CallError::Refused(why) if why == log::KEY_REUSED => reused_key(),
+            error if error.kind() == ErrorKind::KeyReused => reused_key(),
             error => error,
         });
         then(move |_, cx| reply.send(done.and_then(|done| committed::<M>(done.index, &done.reply, echo)), cx))
@@ -340,11 +339,7 @@ fn commit<M: StateMachine>(propose: log::ProposeDated, echo: Echo, reply: Reply<
 
 /// After a deployment has changed the command's type, a repeated call looks like another one. So the outcome is unknown.
 fn reused_key() -> CallError {
-    CallError::Failed(
-        "the idempotency key was used for another request in the last minutes, so this call was not applied. If it \
-         repeats a command whose type has changed since, that command is done: read the state. Otherwise use a new key"
-            .into(),
-    )
+    CallError::Failed(texts::MACHINE_KEY_REUSED.into())
 }
 
 fn committed<M: StateMachine>(index: u64, reply: &[u8], echo: Echo) -> Result<Committed<M::Output>, CallError> {

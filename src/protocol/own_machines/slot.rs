@@ -1,12 +1,13 @@
 //! The local copy of a user's machine: base, journal, and the live state built from both.
 
-use super::checks::{COMMAND_BYTES, Checks, DIFFERENT};
+use super::checks::{COMMAND_BYTES, Checks};
 use super::digest::Digest;
 use super::entry::{FIRST_LEVEL, Outcome, encoded};
 use super::instance::{Encoded, Instance, MachineType};
 use super::machine::Applied;
 use crate::base::codec::Undecodable;
 use crate::base::codec::put_head;
+use crate::base::error::texts::{Cause, STATES_DIFFER};
 use crate::base::id::NodeId;
 use crate::protocol::replicated_log::{Fields, Pieces};
 use bytes::Bytes;
@@ -189,7 +190,7 @@ impl Slot {
     /// Returns the live state, or why it must not be used.
     pub(super) fn state(&self) -> Result<&dyn Instance, Stop> {
         match self.stored.checks.diverged() {
-            Some(index) if self.live.is_ok() => Err(Stop { index, why: DIFFERENT.into() }),
+            Some(index) if self.live.is_ok() => Err(Stop { index, why: STATES_DIFFER.into() }),
             None if self.live.is_ok() && self.disagrees() => {
                 let why = "the replicas have different states: this program gives earlier commands another result";
                 Err(Stop { index: self.stored.checks.last(), why: why.into() })
@@ -230,7 +231,7 @@ impl Slot {
 
 impl Stop {
     pub(super) fn is_difference(&self) -> bool {
-        self.why.starts_with(DIFFERENT)
+        Cause::StatesDiffer.is_in(&self.why)
     }
 }
 

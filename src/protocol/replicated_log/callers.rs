@@ -2,14 +2,15 @@
 
 use super::broadcasts::Broadcasts;
 use super::dates::DatedCalls;
+use super::fence;
 use super::message::{ProposalReply, Room};
 use super::proposals::{Proposal, Proposals, Proposer};
 use super::reads::Reads;
 use super::reconfiguration::Reconfigurations;
 use super::signal::Host;
 use super::state::ReplicatedState;
-use super::{NO_ROOM, fence};
 use crate::base::error::CallError;
+use crate::base::error::texts::{NO_LEADER, NO_ROOM, OWN_DISK_FULL, REPLY_LOST};
 use crate::component::Context;
 
 /// One machine for each kind of request. The component lends them to the replica.
@@ -35,7 +36,7 @@ impl Callers {
     /// Answers the proposals up to `number`, whose entries a snapshot has replaced.
     pub(super) fn settle_unseen(&mut self, number: u64, cx: &mut Context<'_, impl Host>) {
         for proposal in self.proposals.settle_through(number, cx.now()) {
-            self.answer(proposal, Err(CallError::Failed(super::REPLY_LOST.into())), cx);
+            self.answer(proposal, Err(CallError::Failed(REPLY_LOST.into())), cx);
         }
     }
 
@@ -64,7 +65,7 @@ impl Callers {
     /// Refuses the new commands of a replica that stores no entries, and so would never learn their outcomes.
     pub(super) fn refuse_commands(&mut self, cx: &mut Context<'_, impl Host>) {
         for reply in self.proposals.screen(Room::None, cx.now(), |_| true) {
-            reply.send(Err(CallError::Refused("this node's disk is full: ask another node, or enlarge it".into())), cx);
+            reply.send(Err(CallError::Refused(OWN_DISK_FULL.into())), cx);
         }
     }
 
@@ -85,8 +86,8 @@ impl Callers {
         for (reply, timeout, not_done) in self.proposals.overdue(cx.now()) {
             let error = match not_done {
                 // The call has used up its time before it reached the log.
-                true if timeout.is_zero() => CallError::Refused(format!("no leader in time: {why}")),
-                true => CallError::Refused(format!("no leader within {timeout:?}: {why}")),
+                true if timeout.is_zero() => CallError::Refused(format!("{NO_LEADER} in time: {why}")),
+                true => CallError::Refused(format!("{NO_LEADER} within {timeout:?}: {why}")),
                 false => CallError::TimedOut(timeout),
             };
             reply.send(Err(error), cx);

@@ -1,12 +1,12 @@
 //! Compactions that an operator asks for: one snapshot replaces all earlier files, and so frees the room of deleted data.
 
-use super::NO_ROOM;
 use super::ballast::Ballast;
 use super::calls::CompactLog;
 use super::persist_queue::PersistQueue;
 use super::signal::Host;
 use super::snapshots::Snapshots;
 use crate::base::error::CallError;
+use crate::base::error::texts::NO_ROOM;
 use crate::base::time::Time;
 use crate::component::{Context, Reply};
 use std::time::Duration;

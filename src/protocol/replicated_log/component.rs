@@ -2,6 +2,7 @@
 //!
 //! Proposals and reads that arrive before the log is loaded wait for it. [`ReadStatus`] is always answered at once.
 
+use super::NAME;
 use super::automatic_raise::{AutomaticRaise, TICKS_PER_STEP};
 use super::ballast::remove_ballast;
 use super::callers::Callers;
@@ -39,7 +40,7 @@ use super::upgrade::Upgrade;
 use super::visit::Visit;
 use super::witness::Witness;
 use super::witness_file::Doubt;
-use super::{DISABLED, NAME, NEEDS_LEVEL, NO_MACHINE, REMOVED};
+use crate::base::error::texts::{DISABLED, NEEDS_LEVEL, NO_LEADER, NO_MACHINE, NO_ROOM, REMOVED};
 use crate::base::error::{CallError, Fault};
 use crate::base::event::EventType;
 use crate::base::id::{Incarnation, Kind, NodeId};
@@ -93,7 +94,10 @@ enum Phase {
     Saving(Box<(Replica, FirstWrites)>),
     Running(Box<Replica>),
     /// The replica is disabled for this reason: it neither votes nor answers.
-    Disabled(String),
+    Disabled {
+        why: String,
+        is_removed: bool,
+    },
 }
 
 type Cx<'a, 'b> = &'a mut Context<'b, ReplicatedLog>;
@@ -164,7 +168,7 @@ impl ReplicatedLog {
                 }
             }
             (Input::Disk { result, .. }, Phase::Proving(probation)) => probation.disk_done(result, cx)?,
-            (Input::Disk { result, .. }, Phase::Disabled(_)) => {
+            (Input::Disk { result, .. }, Phase::Disabled { .. }) => {
                 self.repair.as_mut().map_or(Ok(()), |repair| repair.disk_done(result, cx))?;
             }
             (Input::Disk { token, result }, Phase::Saving(waiting)) => {
@@ -206,7 +210,8 @@ impl ReplicatedLog {
             }
             (Input::Signal(Signal::CaughtUp(propose, reply, true)), _) => self.propose(propose, true, reply, cx),
             (Input::Signal(Signal::CaughtUp(_, reply, false)), _) => {
-                reply.send(Err(CallError::Refused("no leader in time: is a majority of the voters up?".into())), cx);
+                reply
+                    .send(Err(CallError::Refused(format!("{NO_LEADER} in time: is a majority of the voters up?"))), cx);
             }
             (Input::Signal(Signal::ForClient(reply, outcome)), _) => reply.send(Ok(for_client(outcome)), cx),
             _ => {}
@@ -229,7 +234,7 @@ impl ReplicatedLog {
                     self.automatic_raise.advance(replica, &mut self.callers.proposals, &self.peers, cx);
                 }
             }
-            Phase::Disabled(why) => self.callers.expire(false, Some(why), cx),
+            Phase::Disabled { why, .. } => self.callers.expire(false, Some(why), cx),
             Phase::Proving(probation) => {
                 let cause: Option<String> = probation.cause(self.peers.witness());
                 self.callers.expire(cause.is_none(), cause.as_deref(), cx);
@@ -309,7 +314,7 @@ impl ReplicatedLog {
     }
 
     fn add_dated(&mut self, call: DatedCall, cx: Cx<'_, '_>) {
-        if let Phase::Disabled(why) = &self.phase {
+        if let Phase::Disabled { why, .. } = &self.phase {
             return call.refuse(disabled(why), cx);
         }
         self.callers.dated.add(call, self.config.proposed_bytes_max, cx);
@@ -517,10 +522,10 @@ impl ReplicatedLog {
             }
             // A replica that is removed while it joins may be added again, by a request that it has sent before it knew.
             // The leader would then count on a replica that never answers.
-            (LogMessage::Engine(_, message), Phase::Disabled(why)) if why == REMOVED => {
+            (LogMessage::Engine(_, message), Phase::Disabled { is_removed: true, .. }) => {
                 self.peers.request(ReconfigRequest::Remove(message.to), cx);
             }
-            (LogMessage::Engine(group, message), Phase::Disabled(_)) => {
+            (LogMessage::Engine(group, message), Phase::Disabled { .. }) => {
                 if let Some(repair) = &mut self.repair {
                     repair.addressed(group, message.to, cx);
                 }
@@ -532,19 +537,20 @@ impl ReplicatedLog {
 
     /// Disables the replica, or passes a fault on to the supervisor.
     fn halt(&mut self, halt: Halt, cx: Cx<'_, '_>) -> Result<(), Fault> {
-        let why = match halt {
+        let (why, is_removed) = match halt {
             Halt::Fault(fault) => return Err(fault),
-            Halt::Disabled(why) => why,
+            Halt::Disabled(why) => (why, false),
+            Halt::Removed => (REMOVED.into(), true),
         };
         let leaving = match &self.phase {
-            Phase::Running(replica) if why == REMOVED => self.callers.reconfigurations.take_removals(replica.id()),
+            Phase::Running(replica) if is_removed => self.callers.reconfigurations.take_removals(replica.id()),
             _ => Vec::new(),
         };
         let level = if leaving.is_empty() { log::Level::Error } else { log::Level::Info };
         log::log!(target: "nodewright::replicated_log", level, "{}: {DISABLED}: {why}", cx.me());
         leaving.into_iter().for_each(|reply| reply.send(Ok(()), cx));
         cx.publish(ReplicaDisabled { why: why.clone() });
-        if why == REMOVED {
+        if is_removed {
             cx.publish(RemovedFromLog);
         }
         self.callers.broadcasts.disable(&self.callers.proposals);
@@ -558,14 +564,14 @@ impl ReplicatedLog {
         if let Some(upgrade) = self.upgrade.take() {
             upgrade.into_caller().send(Err(CallError::Failed(format!("{DISABLED}: {why}"))), cx);
         }
-        self.phase = Phase::Disabled(why);
+        self.phase = Phase::Disabled { why, is_removed };
         Ok(())
     }
 
     fn status(&self) -> ReplicaStatus {
         match &self.phase {
             Phase::Running(replica) => replica.status(),
-            Phase::Disabled(why) => ReplicaStatus { unusable: Some(why.clone()), ..ReplicaStatus::default() },
+            Phase::Disabled { why, .. } => ReplicaStatus { unusable: Some(why.clone()), ..ReplicaStatus::default() },
             Phase::Proving(probation) => {
                 ReplicaStatus { unusable: probation.cause(self.peers.witness()), ..ReplicaStatus::default() }
             }
@@ -576,7 +582,7 @@ impl ReplicatedLog {
     /// Queues a proposal. `has_caught_up` tells whether the level is known to be the newest.
     fn propose(&mut self, propose: Propose, has_caught_up: bool, reply: Reply<Propose>, cx: Cx<'_, '_>) {
         let level = match &self.phase {
-            Phase::Disabled(why) => return reply.send(Err(disabled(why)), cx),
+            Phase::Disabled { why, .. } => return reply.send(Err(disabled(why)), cx),
             Phase::Running(replica) => replica.state().map_or(1, |state| state.rules().level),
             _ => 1,
         };
@@ -622,7 +628,7 @@ impl ReplicatedLog {
 
     /// Answers when the replica has applied the entries that `level` asks for.
     fn read(&mut self, what: ReadRequest, level: Consistency, reply: Reply<Query>, cx: Cx<'_, '_>) {
-        if let Phase::Disabled(why) = &self.phase {
+        if let Phase::Disabled { why, .. } = &self.phase {
             return reply.send(Err(disabled(why)), cx);
         }
         let timeout = reply.deadline().since(cx.now());
@@ -632,7 +638,7 @@ impl ReplicatedLog {
     }
 
     fn reconfigure(&mut self, request: ReconfigRequest, reply: Reply<RemoveMember>, cx: Cx<'_, '_>) {
-        if let Phase::Disabled(why) = &self.phase {
+        if let Phase::Disabled { why, .. } = &self.phase {
             return reply.send(Err(disabled(why)), cx);
         }
         self.callers.reconfigurations.add(request, reply, cx.now());
@@ -697,7 +703,7 @@ impl NetComponent for ReplicatedLog {
         let status = self.status();
         match &self.phase {
             Phase::Running(replica) => replica.inspect(&self.callers.reads, into),
-            Phase::Disabled(why) => into.row("disabled", why),
+            Phase::Disabled { why, .. } => into.row("disabled", why),
             Phase::Proving(_) => into.row("role", "its directory is in doubt: waits for the other voters"),
             _ => into.row("role", "reads its log"),
         }
@@ -724,7 +730,7 @@ impl NetComponent for ReplicatedLog {
             (Some(why), _) => format!("{DISABLED}: {why}"),
             (None, None) => "the replicated log has no leader: a majority of its voters must be connected".into(),
             _ if let Some(why) = self.why_writes_wait() => why,
-            _ if matches!(&self.phase, Phase::Running(replica) if replica.lacks_room()) => super::NO_ROOM.into(),
+            _ if matches!(&self.phase, Phase::Running(replica) if replica.lacks_room()) => NO_ROOM.into(),
             (None, Some(_)) if self.callers.proposals.held() > 0 => {
                 "a node is slow to handle the messages in total order: new messages wait until it has caught up".into()
             }
@@ -806,7 +812,7 @@ impl Answers<CompactLog> for ReplicatedLog {
     fn answer(&mut self, _: CompactLog, reply: Reply<CompactLog>, cx: Cx<'_, '_>) {
         match &mut self.phase {
             Phase::Running(replica) if replica.state().is_some() => replica.compact(reply, cx),
-            Phase::Disabled(why) => reply.send(Err(disabled(why)), cx),
+            Phase::Disabled { why, .. } => reply.send(Err(disabled(why)), cx),
             _ => reply.send(Err(CallError::NotReady), cx),
         }
     }
@@ -902,7 +908,7 @@ impl Answers<Query> for ReplicatedLog {
 impl Answers<RemoveMember> for ReplicatedLog {
     fn answer(&mut self, RemoveMember { node }: RemoveMember, reply: Reply<RemoveMember>, cx: Cx<'_, '_>) {
         let state = match &self.phase {
-            Phase::Disabled(why) => return reply.send(Err(disabled(why)), cx),
+            Phase::Disabled { why, .. } => return reply.send(Err(disabled(why)), cx),
             Phase::Running(replica) => replica.state(),
             _ => None,
         };
@@ -947,7 +953,7 @@ impl Answers<LevelRequest> for ReplicatedLog {
     fn answer(&mut self, request: LevelRequest, reply: Reply<LevelRequest>, cx: Cx<'_, '_>) {
         match (request, &self.phase) {
             (LevelRequest::Read, _) => reply.send(Ok(self.level_status(cx)), cx),
-            (_, Phase::Disabled(why)) => reply.send(Err(disabled(why)), cx),
+            (_, Phase::Disabled { why, .. }) => reply.send(Err(disabled(why)), cx),
             _ if self.upgrade.is_some() => {
                 let why = "another change of the level or a limit is under way: repeat the request afterwards";
                 reply.send(Err(CallError::Refused(why.into())), cx);

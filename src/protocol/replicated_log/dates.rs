@@ -3,6 +3,7 @@
 use super::calls::{Propose, ProposeDated, ReadDate};
 use super::signal::Host;
 use crate::base::error::CallError;
+use crate::base::error::texts::NO_LEADER;
 use crate::base::time::Time;
 use crate::component::{Context, Reply};
 use std::collections::VecDeque;
@@ -72,7 +73,7 @@ impl DatedCalls {
         self.bytes = 0;
         for call in std::mem::take(&mut self.waiting) {
             match call.deadline() <= cx.now() {
-                true => call.refuse(CallError::Refused(format!("no leader in time: {why}")), cx),
+                true => call.refuse(CallError::Refused(format!("{NO_LEADER} in time: {why}")), cx),
                 false => self.add(call, u64::MAX, cx),
             }
         }

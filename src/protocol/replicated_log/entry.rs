@@ -4,11 +4,36 @@ use super::level::{put_mark, take_mark};
 use super::mix::mix;
 use crate::base::codec::{put_head, take_head};
 use crate::base::id::{Incarnation, Kind};
+use blake2::{Blake2b512, Digest};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// An idempotency key: a request that is repeated with the same key is done once.
+///
+/// Draw a random number, or derive the key from a text with [`IdempotencyKey::of`](KeyFromText::of).
 pub type IdempotencyKey = u128;
+
+/// Provides `IdempotencyKey::of`. It is a trait because [`IdempotencyKey`] is a plain `u128`.
+pub trait KeyFromText {
+    /// Derives a key from a text that identifies the request, such as the id of a webhook's event.
+    ///
+    /// The result is stable: every version returns the first 16 bytes of the text's BLAKE2b-512 hash, read as a big-endian
+    /// number. These are the first 32 digits that `b2sum` prints. If clients choose the texts, put the client's name in
+    /// front, so that one client cannot use the keys of another.
+    ///
+    /// ```
+    /// use nodewright::machine::{IdempotencyKey, KeyFromText};
+    ///
+    /// assert_eq!(IdempotencyKey::of("evt_123"), 0x0921_abef_c392_52b2_5127_644e_269a_5cc1);
+    /// ```
+    fn of(text: &str) -> Self;
+}
+
+impl KeyFromText for IdempotencyKey {
+    fn of(text: &str) -> Self {
+        Blake2b512::digest(text)[..16].iter().fold(0, |key, byte| key << 8 | u128::from(*byte))
+    }
+}
 
 /// An idempotency key, and which request it was made for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -115,3 +140,15 @@ impl EntryHeader {
 
 #[cfg(test)]
 crate::base::codec::pinned::pinned!(log_entry: EntryHeader);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_of_a_text_never_changes() {
+        assert_eq!(IdempotencyKey::of(""), 0x786a_02f7_4201_5903_c6c6_fd85_2552_d272);
+        assert_eq!(IdempotencyKey::of("evt_123"), 0x0921_abef_c392_52b2_5127_644e_269a_5cc1);
+        assert_eq!(IdempotencyKey::of("größe"), 0x71da_1f35_b943_9637_1056_183b_71b0_facb);
+    }
+}

@@ -1,5 +1,6 @@
 //! Events of the replicated log.
 
+use crate::base::error::texts::Cause;
 use crate::base::event::Event;
 use crate::base::id::NodeId;
 use std::collections::BTreeSet;
@@ -139,6 +140,18 @@ impl Event for DisksFull {
 pub struct ReplicaDisabled {
     /// The cause and the remedy.
     pub why: String,
+}
+
+impl ReplicaDisabled {
+    /// Returns whether the group has removed this replica.
+    pub(crate) fn is_removed(&self) -> bool {
+        Cause::ReplicaRemoved.is_in(&self.why)
+    }
+
+    /// Returns whether another cluster serves in the place of this replica's cluster.
+    pub(crate) fn is_fenced(&self) -> bool {
+        Cause::ReplicaFenced.is_in(&self.why)
+    }
 }
 
 impl Event for ReplicaDisabled {

@@ -171,7 +171,7 @@ pub use component::{ReplicatedLog, route};
 #[cfg(feature = "lab")]
 pub use config::Mutant;
 pub use config::{Config, GroupSource, Machines, NewGroup};
-pub use entry::{IdempotencyKey, RequestKey};
+pub use entry::{IdempotencyKey, KeyFromText, RequestKey};
 pub use event::{
     DisksFull, EntriesSkipped, FileDamaged, GroupFounded, LogApplied, LogLeader, LogLoading, LogMembers, LogVote,
     MembersOverdue, ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
@@ -207,32 +207,6 @@ pub const DAMAGED: &str = "damaged";
 /// The remedy for a directory that its group cannot use. The directory may be the only copy of some data.
 const MOVE_ASIDE: &str = "Keep this directory. If a majority of the other nodes serves the right data, move the \
                           directory aside, and start this node again: it then copies their data";
-/// Precedes the reason in each error of a disabled replica.
-pub const DISABLED: &str = "this replica is disabled";
-/// The start of the reason for which the replica of a fenced node is disabled.
-pub(crate) const FENCED: &str = "it is fenced";
-/// The start of the reason why a command is refused until the cluster is upgraded.
-pub const NEEDS_LEVEL: &str = "this needs cluster level";
-/// The text of [`CallError::Refused`](crate::base::error::CallError) for new data that no majority has room for.
-pub const NO_ROOM: &str = "too many disks of the cluster are full: delete data, or enlarge the disks";
-/// The reason for which the replica of a former member is disabled.
-pub const REMOVED: &str = "it was removed from the group: to rejoin, move its directory aside and start it again";
-const NO_MACHINE: &str = "no state machine of this log has that channel";
-/// The text of [`CallError::Failed`](crate::base::error::CallError) for a proposal that took effect,
-/// but whose reply is unavailable because a snapshot replaced its entry.
-pub const REPLY_LOST: &str = "it was done, and its reply is not here: ask by its key, or read";
-/// The text of [`CallError::Refused`](crate::base::error::CallError) for a request whose idempotency
-/// key was used for another request.
-pub const KEY_REUSED: &str = "the idempotency key was used for another request in the last minutes (nothing was \
-                              changed): use a new random key for each new request";
-/// The text of [`CallError::Refused`](crate::base::error::CallError) for a late copy of a write with one of [`NumberedKeys`].
-pub const KEY_SUPERSEDED: &str = "a later write of this client has replaced the outcome of this numbered key (nothing \
-                                  was changed now): read to learn whether the write was done before";
-/// The text of [`CallError::Refused`](crate::base::error::CallError) for a new idempotency key while the table of keys is full.
-pub(crate) const KEYS_FULL: &str = "too many idempotency keys were used lately, and none may be forgotten yet (nothing \
-                                    was changed): repeat the request later, or send it without a key";
-/// The text of [`CallError::Refused`](crate::base::error::CallError) for a command whose [`FencingToken`] is outdated.
-pub const LOCK_LOST: &str = "the lock of this fencing token has ended (nothing was changed): take the lock again";
 /// Maximum number of replicas in a group.
 const MEMBERS_MAX: usize = 256;
 /// Maximum number of voters in a group. Further replicas are learners.

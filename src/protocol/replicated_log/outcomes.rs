@@ -19,6 +19,7 @@ use super::entry::{IdempotencyKey, RequestKey};
 use super::level::LEVEL_MAX;
 use super::mix::mix;
 use super::state_machine::LogId;
+use crate::base::error::texts;
 use crate::base::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -107,10 +108,10 @@ pub(super) enum KeyRefusal {
 impl KeyRefusal {
     pub(super) fn text(self) -> &'static str {
         match self {
-            KeyRefusal::OtherRequest => super::KEY_REUSED,
-            KeyRefusal::Fenced => super::LOCK_LOST,
-            KeyRefusal::Superseded => super::KEY_SUPERSEDED,
-            KeyRefusal::Full => super::KEYS_FULL,
+            KeyRefusal::OtherRequest => texts::KEY_REUSED,
+            KeyRefusal::Fenced => texts::LOCK_LOST,
+            KeyRefusal::Superseded => texts::KEY_SUPERSEDED,
+            KeyRefusal::Full => texts::KEYS_FULL,
         }
     }
 }

@@ -174,7 +174,7 @@ impl Probation {
         match verdict {
             _ if self.repair.uses_disk() => return Ok(None),
             Verdict::Wait | Verdict::Replace | Verdict::KeepData => return Ok(None),
-            Verdict::Removed => return Err(Halt::removed()),
+            Verdict::Removed => return Err(Halt::Removed),
             Verdict::Confirmed | Verdict::GoOn => {}
         }
         // Otherwise the last copy of a moved cluster would meet a majority, and be replaced without need.

@@ -24,6 +24,7 @@ use super::state_machine::{Allowance, QueryJob, QueryOutcome};
 use super::turn::Turn;
 use super::visit::Visitor;
 use crate::base::error::CallError;
+use crate::base::error::texts::NO_MACHINE;
 use crate::base::time::Time;
 use crate::component::{Context, Reply, Token};
 use bytes::Bytes;
@@ -178,7 +179,7 @@ impl Queries {
                 self.trials.waiting.push_back(Job { run, allowance, applied, caller, timeout, start_by });
             }
             Some(QueryOutcome::NotYet) => return Attempt::NotYet,
-            None => caller.send(Err(CallError::Refused(super::NO_MACHINE.into())), cx),
+            None => caller.send(Err(CallError::Refused(NO_MACHINE.into())), cx),
         }
         Attempt::Answered
     }

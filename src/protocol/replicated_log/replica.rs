@@ -146,7 +146,7 @@ impl Replica {
             if !state.conf.has(id) {
                 cx.publish(state.seats.list());
                 cx.publish(state.listed());
-                return Err(Halt::removed());
+                return Err(Halt::Removed);
             }
             newest = file.index;
             if marks.replay_from() == Some(newest) {
@@ -920,7 +920,7 @@ impl Replica {
             self.hashes.share(self.id, state, peers, cx);
             self.histories.applied(state, peers, cx);
             if !state.conf.has(self.id) {
-                return Err(Halt::removed());
+                return Err(Halt::Removed);
             }
             self.applier.hand_over(&entry, outcome, callers, cx);
             moved = true;
@@ -997,7 +997,7 @@ impl Replica {
     fn check_peers(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
         let Some(state) = self.applier.state() else { return Ok(()) };
         if self.is_removed {
-            return Err(Halt::removed());
+            return Err(Halt::Removed);
         }
         // This follows the replay, because the snapshot alone may list too few members.
         if std::mem::take(&mut self.has_new_hellos)

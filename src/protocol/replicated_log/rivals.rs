@@ -11,9 +11,9 @@
 //! A copy of a member's directory is the rival of its own cluster. Its node stops, or it would get the member's vote at the
 //! member's next restart, without the entries that the member has stored since.
 
-use super::FENCED;
 use super::signal::{Halt, Host};
 use crate::base::error::Fault;
+use crate::base::error::texts::FENCED;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::component::{ClusterClaim, ClusterMet, Context, DiskOp, Token};

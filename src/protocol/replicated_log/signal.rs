@@ -1,6 +1,5 @@
 //! The component's own inputs, and the ways in which a replica ends.
 
-use super::REMOVED;
 use super::calls::{ClientRequest, Propose};
 use super::level_status::LevelStatus;
 use super::message::Message;
@@ -65,12 +64,8 @@ pub(super) enum Halt {
     Fault(Fault),
     /// A restart would not help. The node keeps running, and reports this cause and remedy.
     Disabled(String),
-}
-
-impl Halt {
-    pub(super) fn removed() -> Self {
-        Halt::Disabled(REMOVED.into())
-    }
+    /// The group has removed this replica. It is disabled, too.
+    Removed,
 }
 
 impl From<Fault> for Halt {

@@ -6,6 +6,7 @@ use super::state::ReplicatedState;
 use super::state_image::StateImage;
 use super::state_machine::{QueryOutcome, StateMachine};
 use crate::base::error::CallError;
+use crate::base::error::texts::NO_MACHINE;
 use crate::base::id::Kind;
 use crate::component::with_type;
 use bytes::Bytes;
@@ -92,7 +93,7 @@ impl<R> Visited<R> {
     pub fn take(self, answer: Result<QueryReply, CallError>) -> Result<R, CallError> {
         answer?;
         let value = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        value.ok_or_else(|| CallError::Refused(super::NO_MACHINE.into()))
+        value.ok_or_else(|| CallError::Refused(NO_MACHINE.into()))
     }
 }
 

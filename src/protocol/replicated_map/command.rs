@@ -1,6 +1,6 @@
 //! Commands, queries and replies of the map, as they are encoded for the log.
 
-use crate::base::error::Effect;
+use crate::base::error::{Effect, ErrorKind};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -110,6 +110,15 @@ pub enum TxnError {
 }
 
 impl TxnError {
+    /// Returns the cause.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            TxnError::Key | TxnError::Value | TxnError::TooMany => ErrorKind::InvalidInput,
+            TxnError::Full => ErrorKind::NoSpace,
+            TxnError::Unreadable => ErrorKind::Other,
+        }
+    }
+
     /// Returns [`Effect::NotDone`]: this error never changes data.
     pub fn effect(&self) -> Effect {
         Effect::NotDone

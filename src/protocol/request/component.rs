@@ -8,7 +8,8 @@ use super::{
     Addressee, Config, Message, OutgoingRequest, PatientRequest, Register, ReplyStatus, Request, RequestTarget,
     lane_for,
 };
-use crate::base::error::{CallError, Fault};
+use crate::base::error::texts::NOT_CONNECTED;
+use crate::base::error::{CallError, Fault, texts};
 use crate::base::id::{Incarnation, Kind};
 use crate::base::time::Time;
 use crate::component::{
@@ -120,10 +121,10 @@ impl Requests {
                     self.wake_by(reply.deadline(), cx);
                     return self.awaited.add((ask, reply));
                 }
-                format!("busy: {} requests wait for nodes that have not connected", self.awaited.len())
+                texts::busy(format_args!("{} requests wait for nodes that have not connected", self.awaited.len()))
             }
             Whereabouts::Awaited | Whereabouts::Unknown => match ask.to {
-                Addressee::Id(node) => format!("{node} is not connected to this node"),
+                Addressee::Id(node) => format!("{node} {NOT_CONNECTED}"),
                 Addressee::Name(name) => {
                     let known: Vec<&str> = cx.members().iter().map(|peer| &*peer.name).collect();
                     format!("not sent: no node named '{name}' has connected; known nodes: {}", known.join(", "))
@@ -150,7 +151,7 @@ impl Requests {
             return Err(format!("'{name}' has {bytes} bytes, at most {} are carried", config.body_bytes_max));
         }
         if self.asked.len() >= config.asked_max {
-            return Err(format!("busy: {} requests wait for an answer", config.asked_max));
+            return Err(texts::busy(format_args!("{} requests wait for an answer", config.asked_max)));
         }
         let node = match *to {
             RequestTarget::Node(node) => node,
@@ -158,12 +159,12 @@ impl Requests {
         };
         let current = if node == me.node { Some(me) } else { members.get(node).map(|linked| linked.incarnation) };
         let Some(incarnation) = current else {
-            return Err(format!("{node} is not connected to this node"));
+            return Err(format!("{node} {NOT_CONNECTED}"));
         };
         if let RequestTarget::Incarnation(wanted) = *to
             && wanted != incarnation
         {
-            return Err(format!("{wanted} is not connected to this node; its node now runs as {incarnation}"));
+            return Err(format!("{wanted} {NOT_CONNECTED}; its node now runs as {incarnation}"));
         }
         let (Some(peer), Some(linked)) = (members.get(node), self.usage.get(&incarnation)) else {
             return Ok(incarnation);
@@ -172,10 +173,10 @@ impl Requests {
             return Err(format!("{} is a client: clients answer no requests", peer.name));
         }
         if linked.asked >= config.asked_per_peer_max {
-            return Err(format!("busy: {} requests wait for {}", linked.asked, peer.name));
+            return Err(texts::busy(format_args!("{} requests wait for {}", linked.asked, peer.name)));
         }
         if linked.unacknowledged > config.unacknowledged_bytes_max {
-            return Err(format!("busy: {} bytes wait on the link to {}", linked.unacknowledged, peer.name));
+            return Err(texts::busy(format_args!("{} bytes wait on the link to {}", linked.unacknowledged, peer.name)));
         }
         Ok(incarnation)
     }
@@ -193,9 +194,11 @@ impl Requests {
         let peer = cx.members().current(from).map_or("this node", |peer| &peer.name);
         let answer = match outcome {
             ReplyStatus::Done => Ok(body),
-            ReplyStatus::NoHandler => Err(CallError::Refused(format!("{peer} has no handler for '{}'", pending.name))),
-            ReplyStatus::Busy => Err(CallError::Refused(format!("{peer} is busy with other requests"))),
-            ReplyStatus::Refused(why) => Err(CallError::Refused(format!("{peer} refused '{}': {why}", pending.name))),
+            ReplyStatus::NoHandler => Err(CallError::Refused(texts::no_handler(peer, &pending.name))),
+            ReplyStatus::Busy => Err(CallError::Refused(texts::peer_busy(peer))),
+            ReplyStatus::Refused(why) => {
+                Err(CallError::Refused(texts::refused_by(peer, format_args!("'{}'", pending.name), &why)))
+            }
             ReplyStatus::Failed(why) => Err(CallError::Failed(format!("'{}' at {peer}: {why}", pending.name))),
         };
         pending.reply.send(answer, cx);

@@ -34,7 +34,7 @@ use nodewright::component::{
     Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, Reply, RestartPolicy, RunMode,
     Time, To, Token,
 };
-use nodewright::error::Fault;
+use nodewright::error::{Fault, texts};
 use nodewright::event::{Event, EventType};
 use nodewright::id::Incarnation;
 use nodewright::machine::{Committed, Consistency, Propose, Read, ReadTime};
@@ -503,7 +503,7 @@ impl<A: Actor> ActorHost<A> {
                 self.owner.refuse(
                     from,
                     head.ticket,
-                    "busy: too many messages reach the actor's node; try again later".into(),
+                    texts::busy("too many messages reach the actor's node; try again later"),
                 );
             } else {
                 self.arrivals.keep(from, Request { head, key: key.into(), message: message.into(), rider }, now);
@@ -764,7 +764,7 @@ impl<A: Actor> Answers<Flush<A>> for ActorHost<A> {
     fn answer(&mut self, _: Flush<A>, reply: Reply<Flush<A>>, cx: Cx<'_, '_, A>) {
         self.lingering = None;
         if let Err(reply) = self.tells.flush(reply) {
-            reply.send(Err(CallError::Refused("busy: too many flushes wait; try again later".into())), cx);
+            reply.send(Err(CallError::Refused(texts::busy("too many flushes wait; try again later"))), cx);
         }
     }
 }

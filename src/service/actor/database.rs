@@ -58,15 +58,26 @@ pub(super) struct Failure {
     pub(super) is_lasting: bool,
     /// Whether a load without one of its keys might succeed.
     pub(super) is_of_state: bool,
+    pub(super) kind: FailureKind,
+}
+
+/// The failures that their callers treat specially.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum FailureKind {
+    /// The states cannot move back from the database, because they do not fit the log's budget.
+    LogFull,
+    /// The database has older or newer states than the log expects.
+    Diverged,
+    Other,
 }
 
 impl Failure {
     pub(super) fn passing(why: impl Into<String>) -> Self {
-        Failure { why: why.into(), is_lasting: false, is_of_state: false }
+        Failure { why: why.into(), is_lasting: false, is_of_state: false, kind: FailureKind::Other }
     }
 
     pub(super) fn lasting(why: impl Into<String>) -> Self {
-        Failure { why: why.into(), is_lasting: true, is_of_state: false }
+        Failure { why: why.into(), is_lasting: true, is_of_state: false, kind: FailureKind::Other }
     }
 }
 

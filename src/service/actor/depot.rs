@@ -1,7 +1,7 @@
 //! This host's work with the database: loads states from it, ships states to it, and knows whether that works.
 
 use super::LOG;
-use super::database::Failure;
+use super::database::{Failure, FailureKind};
 use super::ledger::Usage;
 use super::owner::Address;
 use super::shipper;
@@ -84,7 +84,7 @@ impl Depot {
     /// Describes a failure that needs an operator, or has lasted.
     pub(super) fn problem(&self, now: Time) -> Option<&str> {
         let unreadable: Option<&str> = self.unreadable.as_ref().and_then(|it| it.why.as_deref());
-        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).or(unreadable)
+        lasting(&self.step_trouble, now).or(lasting(&self.load_trouble, now)).map(|it| it.why.as_str()).or(unreadable)
     }
 
     /// Returns whether the states in the log may be loaded without [`Depot::want`].
@@ -95,7 +95,7 @@ impl Depot {
     /// Returns whether the database keeps this host from running calls that may be repeated.
     pub(super) fn is_cut_off(&self, now: Time) -> bool {
         // Only expiring keys may make the room for a move.
-        lasting(&self.step_trouble, now).is_some_and(|why| why != shipper::NO_ROOM)
+        lasting(&self.step_trouble, now).is_some_and(|failure| failure.kind != FailureKind::LogFull)
             || lasting(&self.load_trouble, now).is_some()
             || self.unreadable.as_ref().is_some_and(|it| now < it.awaited_until)
     }
@@ -207,7 +207,7 @@ impl Depot {
                 Done::Load(actors, Err(failure)) => {
                     self.loads -= 1;
                     note(self.states.name, &mut self.load_trouble, Some(failure), now);
-                    let why = lasting(&self.load_trouble, now);
+                    let why = lasting(&self.load_trouble, now).map(|failure| &failure.why);
                     loaded.push(Loaded::Failed(actors, why.map(|why| format!("the state cannot be loaded: {why}"))));
                 }
             }
@@ -240,8 +240,8 @@ impl Depot {
     }
 }
 
-fn lasting(trouble: &Trouble, now: Time) -> Option<&str> {
-    trouble.as_ref().filter(|(since, it)| it.is_lasting || now.since(*since) > PATIENCE).map(|(_, it)| it.why.as_str())
+fn lasting(trouble: &Trouble, now: Time) -> Option<&Failure> {
+    trouble.as_ref().filter(|(since, it)| it.is_lasting || now.since(*since) > PATIENCE).map(|(_, it)| it)
 }
 
 fn note(name: &str, trouble: &mut Trouble, failure: Option<Failure>, now: Time) {

@@ -11,10 +11,10 @@ use super::shipping::Phase;
 use super::states::States;
 use super::store::{StoreOrder, StoreStatus};
 use super::tasks::{all, block_on};
-use super::turn::BUDGET_USED;
 use super::versions;
 use super::wire::Errand;
 use nodewright::component::panic_text;
+use nodewright::error::ErrorKind;
 use nodewright::machine::{Consistency, ReadTime, decode_whole};
 use nodewright::{Bytes, CallError};
 use serde::Serialize;
@@ -337,7 +337,7 @@ pub(super) async fn migrate_page<A: Actor>(states: &States, after: &str) -> Resu
             calls.push(async move {
                 let mut done = errand::<A>(states, Errand::Migrate, key, present.into()).await;
                 // The next shipment makes room.
-                while matches!(&done, Err(CallError::Refused(why)) if why == BUDGET_USED)
+                while matches!(&done, Err(error @ CallError::Refused(_)) if error.kind() == ErrorKind::NoSpace)
                     && states.left() > 2 * ROOM_PAUSE
                     && states.read(Consistency::Stale, |it| *it.ledger().shipping().phase() == Phase::Database).await?
                 {

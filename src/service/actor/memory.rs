@@ -8,15 +8,12 @@ use super::timer_message::{described_answer, recalled_answer};
 use super::wire::{Outcome, RequestHead, hash};
 use nodewright::Encoding;
 use nodewright::component::{Time, panic_text};
+use nodewright::error::texts::ACTOR_KEY_REUSED;
 use nodewright::id::Incarnation;
 use nodewright::machine::decode_whole;
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 use std::time::Duration;
-
-/// A repetition whose type has changed looks like another message. So this must never be reported as "not done".
-const OTHER_MESSAGE: &str = "a request with this idempotency key is done, but it had another message. If this is a new \
-    request, it is not handled, and needs a new key. If it repeats that request with a changed type, do not send it again";
 
 const UNCOMPARABLE: &str = "a request with this idempotency key is done, but it cannot be compared with this one, because \
     the message is written differently each time, as with a fresh nonce: ask the actor for its state, and encrypt such a \
@@ -54,7 +51,8 @@ impl Memory {
             return Some(match fingerprint::fits::<A>(receipt.about, message) {
                 true => recalled::<A>(receipt, message),
                 false if fingerprint::is_unsteady::<A>(message) => Outcome::Failed(UNCOMPARABLE.into()),
-                false => Outcome::Failed(OTHER_MESSAGE.into()),
+                // A retry whose type has changed looks like another message, so this must not be reported as "not done".
+                false => Outcome::Failed(ACTOR_KEY_REUSED.into()),
             });
         }
         let (_, receipts) = self.senders.get(&sender).filter(|_| head.is_repeat)?;

@@ -24,6 +24,7 @@ use super::timers::{DELAY_MAX_MS, TimerFailed};
 use super::turn::{InputKind, Turn};
 use super::wire::{Errand, Outbox, Outcome, RequestHead, Rider, Ticket};
 use nodewright::component::Time;
+use nodewright::error::texts;
 use nodewright::id::Incarnation;
 use nodewright::{Bytes, CallError};
 use std::cell::LazyCell;
@@ -649,7 +650,7 @@ impl<A: Actor> Owner<A> {
         let free: usize =
             MAIL_BYTES_MAX.checked_sub(self.load.mail_bytes).filter(|free| *free <= MAIL_BYTES_MAX / 2)?;
         let bytes: usize = self.shard(shard)?.waiting_bytes(key);
-        (bytes > free).then(|| format!("busy: {bytes} bytes of messages wait for {key:?}; try again later"))
+        (bytes > free).then(|| texts::busy(format_args!("{bytes} bytes of messages wait for {key:?}; try again later")))
     }
 
     /// Returns why a message finds no room. The windows of the senders limit the tells for one key.
@@ -660,14 +661,14 @@ impl<A: Actor> Owner<A> {
         }
         match self.shard(shard)?.waiting(key) {
             _ if self.load.mail_bytes >= MAIL_BYTES_MAX => {
-                Some("busy: the mailboxes of the actor's node are full; try again later".into())
+                Some(texts::busy("the mailboxes of the actor's node are full; try again later"))
             }
             Some(waiting) if waiting >= mailbox && !is_tell => {
-                Some(format!("busy: {waiting} messages wait for {key:?}; try again later"))
+                Some(texts::busy(format_args!("{waiting} messages wait for {key:?}; try again later")))
             }
-            None if self.load.actors >= live && !self.make_room(shard) => {
-                Some(format!("busy: the node of {key:?} has {live} live actors; add nodes, or raise `Actors::live`"))
-            }
+            None if self.load.actors >= live && !self.make_room(shard) => Some(texts::busy(format_args!(
+                "the node of {key:?} has {live} live actors; add nodes, or raise `Actors::live`"
+            ))),
             _ => None,
         }
     }

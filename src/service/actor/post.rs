@@ -10,6 +10,7 @@ use super::settings::Limits;
 use super::storage::{Caller, Change};
 use super::wire::{Errand, Outcome, records};
 use nodewright::component::Time;
+use nodewright::error::texts;
 use nodewright::{Bytes, CallError};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -97,7 +98,7 @@ impl Post {
             return Err("the receivers are not durable, so they store no messages: add `.durable()`".into());
         }
         if self.errand_bytes >= ERRAND_BYTES_MAX {
-            return Err("busy: too many stored messages reach the actor's node".into());
+            return Err(texts::busy("too many stored messages reach the actor's node"));
         }
         self.errand_bytes += errand_bytes(body);
         self.errands.push_back((caller, errand, body.into()));

@@ -9,6 +9,7 @@ use super::tells::Teller;
 use super::window::Window;
 use super::wire::{Errand, OpenCalls, Outbox, Outcome, RequestHead, Response, Rider, Ticket, hash};
 use nodewright::component::Time;
+use nodewright::error::texts;
 use nodewright::id::Incarnation;
 use nodewright::{Bytes, CallError};
 use serde::Serialize;
@@ -181,7 +182,7 @@ impl<W> Sender<W> {
         let span = lane.calls.next_number() - lane.calls.floor();
         if self.calls >= CALLS_MAX || self.bytes >= CALL_BYTES_MAX || (self.limits.is_durable && span >= SPAN_MAX) {
             self.refused += 1;
-            return Err("busy: this node has too many open calls to actors; try again later".into());
+            return Err(texts::busy("this node has too many open calls to actors; try again later"));
         }
         let (for_key, key_bytes) = lane.per_key.entry(key_hash).or_default();
         let is_key_full = *for_key >= self.limits.mailbox;
@@ -190,7 +191,10 @@ impl<W> Sender<W> {
         // Each task may bring one tell that waits. There are more tasks than a mailbox should take.
         if has_used_share || is_key_full && (!envelope.is_tell || *for_key >= self.limits.mailbox + 1024) {
             self.refused += 1;
-            return Err(format!("busy: {for_key} messages of this node wait for {:?}; try again later", envelope.key));
+            return Err(texts::busy(format_args!(
+                "{for_key} messages of this node wait for {:?}; try again later",
+                envelope.key
+            )));
         }
         let is_node_full = self.calls >= CALLS_MAX / 2 || self.bytes >= CALL_BYTES_MAX / 2;
         let must_wait = is_key_full || *key_bytes >= CALL_BYTES_MAX / 8 || is_node_full;
@@ -355,6 +359,6 @@ impl<W> Open<W> {
             Some(route) if route.is_closed => "its actor is moving, which needs a majority of the voters: try again",
             Some(_) => "its node does not answer: try again after the lease; if this lasts, see `nodewright status`",
         };
-        CallError::Refused(format!("{key:?} was not reached within {timeout:?}, because {why}"))
+        CallError::Refused(texts::actor_not_reached(key, *timeout, why))
     }
 }

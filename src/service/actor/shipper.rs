@@ -1,6 +1,6 @@
 //! Moves states between the log and the database, one step at a time. Any node may take a step, also a late one.
 
-use super::database::{Binding, Failure, Query, Rows};
+use super::database::{Binding, Failure, FailureKind, Query, Rows};
 use super::overwrites::Overwrites;
 use super::registry::Records;
 use super::shipping::{Head, Phase, ShippingStep};
@@ -19,8 +19,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3600);
 const SHIPMENT_MS_MAX: u64 = 10_000;
 const POLL: Duration = Duration::from_millis(50);
 const STUCK: &str = "a shipment has not reached the database for 10 s: `nodewright status` names the cause";
-pub(super) const NO_ROOM: &str =
-    "the states do not fit the log: raise `Actors::stored_bytes`, or move them back to the database";
+const NO_ROOM: &str = "the states do not fit the log: raise `Actors::stored_bytes`, or move them back to the database";
 const STILL_PROMOTED: &str = "this is a former primary, and the nodes have just met the promoted server: stop that \
     one, and repeat this after 40 s";
 const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`";
@@ -42,7 +41,9 @@ pub(super) async fn advance(states: &States) -> Result<bool, Failure> {
             return ship(states).await;
         }
         // The rest of the budget is for the calls.
-        Phase::Returning(_) if !has_room(states, bytes) => return Err(Failure::lasting(NO_ROOM)),
+        Phase::Returning(_) if !has_room(states, bytes) => {
+            return Err(Failure { kind: FailureKind::LogFull, ..Failure::lasting(NO_ROOM) });
+        }
         Phase::Returning(after) => {
             let Some(page) = states.proven(page_after(&after), seen).await? else { return Ok(false) };
             let page = page.rows.into_iter().filter_map(|(key, state)| Some((key, state?))).collect();

@@ -1,6 +1,6 @@
 //! Reads stored states wherever they are, and proves that the database fits the log. No actor starts for that.
 
-use super::database::{Binding, Failure, Query, Rows};
+use super::database::{Binding, Failure, FailureKind, Query, Rows};
 use super::definition::Actor;
 use super::ledger::Found;
 use super::registry::{Command, Records, Registry};
@@ -152,10 +152,10 @@ impl States {
         if phase == Phase::Unused {
             return self.check_unused().await;
         }
-        self.proven(Query::Load(Vec::new()), seen).await.map(drop).map_err(|failure| match failure.why.as_str() {
+        self.proven(Query::Load(Vec::new()), seen).await.map(drop).map_err(|failure| match failure.kind {
             _ if phase != Phase::Returned || seen.open.is_some() => failure,
-            OLDER | NEWER => Failure::lasting(HAS_LEFT),
-            why => Failure { why: format!("{why}. {NOT_NEEDED}"), ..failure },
+            FailureKind::Diverged => Failure::lasting(HAS_LEFT),
+            _ => Failure { why: format!("{}. {NOT_NEEDED}", failure.why), ..failure },
         })
     }
 
@@ -244,7 +244,8 @@ impl States {
             let now = self.read(Consistency::Linearizable, |it| it.ledger().shipping().heads()).await?;
             let is_between = seen.newest().number < head.number && head.number < now.confirmed.number;
             if !now.has(head) && !is_between {
-                return Err(Failure::lasting(if head.number < now.confirmed.number { OLDER } else { NEWER }));
+                let why = if head.number < now.confirmed.number { OLDER } else { NEWER };
+                return Err(Failure { kind: FailureKind::Diverged, ..Failure::lasting(why) });
             }
         }
         self.accept(seen, &answer).await?;

@@ -19,6 +19,7 @@ use super::versions;
 use super::waking::{Wait, Wakes};
 use super::wire::{BODY_BYTES_MAX, CHANGE_BYTES_MAX, Outcome, records, wide_hash};
 use nodewright::component::{Time, panic_text};
+use nodewright::error::texts;
 use nodewright::{Bytes, Encoding, EncodingError, NodeHandle};
 use serde::de::IgnoredAny;
 use std::cell::Cell;
@@ -36,8 +37,6 @@ const TIMER_NUMBERS_BYTES: usize = 34;
 const TIMER_NAME_BYTES_MAX: usize = 4096;
 /// The shortest sleep for a deadline, so that an early alarm does not repeat at once.
 const NAP_MIN: Duration = Duration::from_millis(1);
-pub(super) const BUDGET_USED: &str = "the stored actors have used their budget: raise `Actors::stored_bytes`, forget some with a plain \
-     `ask`, or wait 15 to 45 minutes for idempotency keys to expire. Full disks leave no budget: see `nodewright status`";
 
 thread_local!(static ASK_DEPTH: Cell<u8> = const { Cell::new(0) });
 
@@ -336,7 +335,7 @@ impl<A: Actor> Turn<A> {
         {
             self.depth = input.depth;
             let begun: Result<Option<Handled>, String> = guarded(|| match input.kind {
-                _ if input.deadline <= now => Err("the actor was busy until the timeout: try again later".into()),
+                _ if input.deadline <= now => Err(texts::ACTOR_BUSY.into()),
                 InputKind::Delete => Ok(Some(self.delete(settings))),
                 InputKind::Migrate => self.migrate(settings, &input).map(Some),
                 kind => match guarded(|| decode_message(settings, &input)) {
@@ -389,7 +388,7 @@ impl<A: Actor> Turn<A> {
                     ));
                 }
                 if input.over_budget.as_ref().is_some_and(|it| it.frees_no_state || state.len() > bytes.len()) {
-                    return Err(BUDGET_USED.into());
+                    return Err(texts::BUDGET_USED.into());
                 }
                 **bytes = state.into();
                 Ok(Handled { state: Some(Bytes::clone(bytes)), ..Outcome::found(true).into() })
@@ -561,7 +560,7 @@ impl<A: Actor> Turn<A> {
             {
                 // With a database, the next shipment makes room.
                 let cause = if budget.frees_no_state { Cause::Blocked } else { Cause::Temporary };
-                return Err(Failure { why: BUDGET_USED.into(), cause });
+                return Err(Failure { why: texts::BUDGET_USED.into(), cause });
             }
             state = has_changed.then(|| Bytes::from(after));
         }
@@ -592,13 +591,13 @@ impl<A: Actor> Turn<A> {
             return Err(why.into());
         }
         if !running.may_send {
-            return Err(Failure::temporary(BUDGET_USED));
+            return Err(Failure::temporary(texts::BUDGET_USED));
         }
         if running.full_receivers.as_ref().is_some_and(|full| full.contains(&(to_type.to_owned(), to.clone()))) {
-            let why = format!(
-                "busy: the stored messages that wait for {to_type} {to:?} have used their share of `Actors::stored_bytes`; \
+            let why = texts::busy(format_args!(
+                "the stored messages that wait for {to_type} {to:?} have used their share of `Actors::stored_bytes`; \
                  try again when that actor has caught up"
-            );
+            ));
             return Err(Failure { why, cause: Cause::Blocked });
         }
         check_key(&to).map_err(|why| format!("for a stored message, {why}"))?;

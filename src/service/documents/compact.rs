@@ -110,6 +110,7 @@ pub(crate) fn advice(text: &[u8], error: &serde_json::Error) -> &'static str {
     let at = error.column().saturating_sub(1).min(line.len());
     let word = &line[at - line[..at].iter().rev().take_while(|byte| byte.is_ascii_alphabetic()).count()..];
     let starts = |words: &str| words.split(' ').any(|known| word.starts_with(known.as_bytes()));
+    // Only the text tells: serde_json keeps its error codes private.
     match error.to_string() {
         why if why.starts_with("number out of range") => "numbers beyond 1.8e308 are not supported",
         why if why.starts_with("invalid unicode code point") => "the text must be UTF-8",

@@ -1,8 +1,8 @@
 //! Errors of the document store, and whether a failed request took effect.
 
 use super::query::{PatchError, QueryError};
-use crate::base::error::{CallError, Effect};
-use crate::protocol::replicated_log::{KEY_REUSED, KEY_SUPERSEDED, REPLY_LOST};
+use crate::base::error::texts::{self, KEY_REUSED, NO_ANSWER};
+use crate::base::error::{CallError, Effect, ErrorKind};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -187,6 +187,33 @@ impl StoreError {
         Effect::NotDone
     }
 
+    /// Returns the cause, in the terms that all errors share. [`StoreError::code`] is more specific.
+    pub fn kind(&self) -> ErrorKind {
+        use StoreError::*;
+        match self {
+            NoCollection(_) | NoDocument { .. } | NoIndex { .. } => ErrorKind::NotFound,
+            Exists { .. } | Revision { .. } | Unique { .. } | Differs(_) | Duplicates { .. } | Outdated(_) => {
+                ErrorKind::Conflict
+            }
+            Full { .. } => ErrorKind::NoSpace,
+            KeyReused => ErrorKind::KeyReused,
+            Interrupted => ErrorKind::Unavailable,
+            Name { .. }
+            | Document(_)
+            | Query(_)
+            | Patch { .. }
+            | TooMany { .. }
+            | Scan { .. }
+            | CursorExpired { .. }
+            | CursorForeign(_)
+            | Work { .. }
+            | Memory { .. }
+            | TooManyMatches { .. }
+            | IndexEntries { .. } => ErrorKind::InvalidInput,
+            IndexRefused(_) | Unreadable => ErrorKind::Other,
+        }
+    }
+
     /// A short name for programs.
     pub fn code(&self) -> &'static str {
         match self {
@@ -273,6 +300,17 @@ impl DocumentError {
         }
     }
 
+    /// Returns the cause.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            DocumentError::Refused { why, .. } => why.kind(),
+            DocumentError::NotDone(why) => texts::kind_of(why).unwrap_or(ErrorKind::Unavailable),
+            DocumentError::Overloaded(_) => ErrorKind::Overloaded,
+            DocumentError::Done(_) => ErrorKind::ReplyLost,
+            DocumentError::Unknown(why) => texts::kind_of(why).unwrap_or(ErrorKind::Other),
+        }
+    }
+
     /// Returns the reason if the store rejected the request.
     pub fn refusal(&self) -> Option<&StoreError> {
         match self {
@@ -284,17 +322,18 @@ impl DocumentError {
 
 impl From<CallError> for DocumentError {
     fn from(error: CallError) -> Self {
+        let kind = error.kind();
         match error {
-            CallError::Refused(why) if why == KEY_REUSED => DocumentError::refused(StoreError::KeyReused),
+            CallError::Refused(_) if kind == ErrorKind::KeyReused => DocumentError::refused(StoreError::KeyReused),
             // This copy has changed nothing, but an earlier copy of the same write may have.
-            CallError::Refused(why) if why == KEY_SUPERSEDED => DocumentError::Unknown(why),
+            CallError::Refused(why) if kind == ErrorKind::KeySuperseded => DocumentError::Unknown(why),
             CallError::Refused(why) => DocumentError::NotDone(why),
             CallError::Overloaded(why) => DocumentError::Overloaded(why),
             CallError::NotReady => DocumentError::NotDone(error.to_string()),
             // A request that was in flight when the node stopped may be in the log.
             CallError::Stopping => DocumentError::Unknown("the node stopped meanwhile".into()),
-            CallError::TimedOut(timeout) => DocumentError::Unknown(format!("no answer within {timeout:?}")),
-            CallError::Failed(why) if why == REPLY_LOST => {
+            CallError::TimedOut(timeout) => DocumentError::Unknown(format!("{NO_ANSWER} {timeout:?}")),
+            CallError::Failed(_) if kind == ErrorKind::ReplyLost => {
                 DocumentError::Done("a snapshot replaced its log entry".into())
             }
             CallError::PeerGone(why) | CallError::Failed(why) | CallError::Waiting { reason: why, .. } => {

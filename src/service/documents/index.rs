@@ -15,6 +15,7 @@ use super::query::Path;
 use super::query::lean::Lean;
 use super::query::order::encode_text;
 use super::store_query::{IndexState, IndexStats};
+use crate::base::error::texts::{Cause, INDEX_OVER_BUDGET};
 use crate::base::shared_tree::SharedTree;
 
 use std::collections::BTreeSet;
@@ -26,8 +27,6 @@ const ENTRY_BYTES: u64 = 80;
 const ENTRIES_MAX: u64 = 100_000;
 /// Maximum size of these entries' keys, in bytes.
 const KEY_BYTES_MAX: u64 = 16 << 20;
-/// The reason for a build that the memory budget has ended.
-const NO_ROOM: &str = "the store's memory budget is used up";
 
 /// A secondary index of a collection.
 #[derive(Clone)]
@@ -135,7 +134,7 @@ impl Index {
 
     /// Returns whether the memory budget has ended the build.
     pub(super) fn lacked_room(&self) -> bool {
-        matches!(&self.progress, BuildProgress::Refused(why) if why == NO_ROOM)
+        matches!(&self.progress, BuildProgress::Refused(why) if Cause::IndexOverBudget.is_in(why))
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -231,7 +230,7 @@ impl Index {
         let mut bytes = 0;
         self.progress = match self.keys(id, document) {
             Err(why) => BuildProgress::Refused(why.to_string()),
-            Ok(keys) if keys.size() > room => BuildProgress::Refused(NO_ROOM.into()),
+            Ok(keys) if keys.size() > room => BuildProgress::Refused(INDEX_OVER_BUDGET.into()),
             Ok(keys) => match self.holder(&IndexKeys::default(), &keys) {
                 Some(holder) => BuildProgress::Failed {
                     holders: (holder.to_string(), id.to_string()),

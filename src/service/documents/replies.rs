@@ -4,6 +4,7 @@ use super::command::{CommandOutcome, CommandResult};
 use super::error::{DocumentError, StoreError};
 use super::store_query::{IndexState, QueryAnswer};
 use crate::base::error::CallError;
+use crate::base::error::texts::STILL_BUILDING;
 use crate::protocol::replicated_log::{self as log, Consistency};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -120,8 +121,7 @@ pub(super) fn built(
         // The index or its collection was dropped meanwhile.
         Err(refused @ DocumentError::Refused { .. }) => Err(refused),
         Err(_) => {
-            let why =
-                format!("the unique index '{index}' is still being built: create it again to wait for the result");
+            let why = format!("the unique index '{index}' {STILL_BUILDING}: create it again to wait for the result");
             Err(DocumentError::Unknown(why))
         }
     }

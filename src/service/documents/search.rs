@@ -9,6 +9,7 @@ use super::query::{Filter, Path, Sort};
 use super::query_plan::{Candidate, CandidateVisitor, ChosenPlan, choose};
 use super::store_query::QueryPlan;
 use super::work::Work;
+use crate::base::error::texts::RAISE_THE_BOUND;
 
 use std::collections::BTreeMap;
 
@@ -68,8 +69,8 @@ impl<'a> Search<'a> {
         *examined += 1;
         match self.plan.is_narrowed() {
             _ if *examined <= self.examined_max => Ok(()),
-            true => Err(self.too_long("narrow the filter, or raise the bound")),
-            false => Err(self.too_long("make an index on a field of the filter, or raise the bound")),
+            true => Err(self.too_long(&format!("narrow the filter, or {RAISE_THE_BOUND}"))),
+            false => Err(self.too_long(&format!("make an index on a field of the filter, or {RAISE_THE_BOUND}"))),
         }
     }
 

@@ -12,6 +12,7 @@
 //! | 300 times `x` | 150 times `x`, `%-`, 64 digits of its BLAKE3 |
 
 use crate::base::error::Effect;
+use crate::base::error::texts::AT_MOST;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -44,7 +45,7 @@ pub enum NameError {
     #[error("the name is empty")]
     Empty,
     /// The name is longer than 1,024 bytes.
-    #[error("the name is {0} bytes long, at most {NAME_BYTES_MAX} are allowed")]
+    #[error("the name is {0} bytes long, {AT_MOST} {NAME_BYTES_MAX} are allowed")]
     Long(usize),
     /// The name has invalid UTF-8 at this byte offset.
     #[error("the name has invalid UTF-8 at byte {0}")]

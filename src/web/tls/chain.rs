@@ -214,6 +214,7 @@ impl Chain {
 
 /// Returns the name of a fault, without its lists of bytes.
 fn short(fault: &CertificateError) -> String {
+    // Only the text tells: rustls gives no name without the details.
     fault.to_string().split(" {").next().unwrap_or_default().replace("Other(OtherError(", "").replace("))", "")
 }
 

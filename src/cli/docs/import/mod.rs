@@ -244,6 +244,14 @@ impl Source {
         }
     }
 
+    /// Returns whether reading has failed because the input has no position `--from`.
+    fn lacks_from(&self) -> bool {
+        match self {
+            Source::Json(reader) => reader.lacks_from,
+            Source::Table(reader) => reader.lacks_from,
+        }
+    }
+
     /// Returns the place of the first document that was not returned.
     fn position(&self) -> Position {
         match self {
@@ -540,7 +548,7 @@ impl Import<'_> {
         let progress = format!("{done} documents before line {next} are imported");
         let message = match key {
             _ if self.args.dry_run => format!("line {at}: {why}\ndry run: nothing was changed"),
-            _ if why == reader::NO_SUCH_POSITION => format!("line {at}: {why} (nothing was imported)"),
+            _ if self.source.lacks_from() => format!("line {at}: {why} (nothing was imported)"),
             Some(key) => {
                 let until = until.map(|until| format!(" --key-until {until}")).unwrap_or_default();
                 format!(

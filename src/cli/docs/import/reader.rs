@@ -83,6 +83,8 @@ pub(super) struct DocumentReader<R> {
     /// Documents before this position are skipped.
     from: Position,
     has_met_from: bool,
+    /// Whether reading has failed because the input has no position `from`.
+    pub(super) lacks_from: bool,
     in_array: bool,
     /// Whether MongoDB's types, ids and long integers are converted.
     converts: bool,
@@ -99,6 +101,7 @@ impl<R: Read> DocumentReader<R> {
             position: Position::START,
             from,
             has_met_from: from == Position::START,
+            lacks_from: false,
             in_array: false,
             converts,
             id_field,
@@ -137,6 +140,7 @@ impl<R: Read> DocumentReader<R> {
         }
         // A last line without a line break can be skipped, too.
         if !self.has_met_from && self.from != (Position { line: self.position.line + 1, column: 1 }) {
+            self.lacks_from = true;
             return Err(NO_SUCH_POSITION.into());
         }
         if self.in_array { Err("the array has no ']': the file is incomplete".into()) } else { Ok(None) }

@@ -147,6 +147,7 @@ impl Address {
         }
         let tls = MakeTlsConnect::<TcpStream>::make_tls_connect(&mut self.tls()?, name).map_err(passing)?;
         Session::begin(config.ssl_mode(SslMode::Require), stream, tls).await.map_err(|failure| {
+            // Only the text tells: tokio-postgres keeps the kinds of its errors private.
             match failure.why.contains("TLS") {
                 true => Failure { why: format!("{} (see `sslrootcert` and `sslmode`)", failure.why), ..failure },
                 false => failure,

@@ -1,8 +1,8 @@
 //! Error responses, as JSON: `{"code", "message", "state", "hint"}`.
 
 use crate::base::connection_limit::NoRoom;
-use crate::base::error::Effect;
-use crate::protocol::replicated_log::{DISABLED, KEY_SUPERSEDED, NO_ROOM};
+use crate::base::error::texts::Cause;
+use crate::base::error::{Effect, ErrorKind};
 use crate::service::documents::query::QueryError;
 use crate::service::documents::{DocumentError, StoreError};
 use crate::web::server::auth::AccessError;
@@ -52,6 +52,11 @@ impl Problem {
     /// Returns whether the request took effect.
     pub fn effect(&self) -> Effect {
         self.state
+    }
+
+    /// Returns whether the request has timed out while the store was building its unique index.
+    pub(crate) fn is_index_still_building(&self) -> bool {
+        Cause::IndexStillBuilding.is_in(&self.message)
     }
 
     /// Creates a 400 error for an invalid request.
@@ -109,7 +114,7 @@ fn of_refusal(why: &StoreError) -> (StatusCode, &'static str) {
         StoreError::Memory { .. } | StoreError::IndexEntries { .. } | StoreError::IndexRefused(_) => {
             (StatusCode::UNPROCESSABLE_ENTITY, "nothing was changed")
         }
-        StoreError::Scan { fix, .. } if fix.ends_with("raise the bound") => (
+        StoreError::Scan { fix, .. } if Cause::BoundCanBeRaised.is_in(fix) => (
             StatusCode::UNPROCESSABLE_ENTITY,
             "the bound of a query is 'max_examined', or --max-examined in the command",
         ),
@@ -124,25 +129,25 @@ fn of_refusal(why: &StoreError) -> (StatusCode, &'static str) {
 
 impl From<DocumentError> for Problem {
     fn from(error: DocumentError) -> Self {
-        let state = error.effect();
+        let (state, kind) = (error.effect(), error.kind());
         let (status, code, hint, write) = match &error {
             DocumentError::Refused { step, why, .. } => {
                 let (status, hint) = of_refusal(why);
                 (status, why.code(), hint, Some(*step).filter(|step| *step > 0))
             }
-            DocumentError::NotDone(why) if why.ends_with(NO_ROOM) => (
+            DocumentError::NotDone(_) if kind == ErrorKind::NoSpace => (
                 StatusCode::INSUFFICIENT_STORAGE,
                 "disk_full",
                 "keep the idempotency key: an earlier attempt may be done",
                 None,
             ),
-            DocumentError::NotDone(why) if why.contains(DISABLED) => (
+            DocumentError::NotDone(_) if kind == ErrorKind::ReplicaDisabled => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "unavailable",
                 "ask another node; `nodewright status` shows them",
                 None,
             ),
-            DocumentError::NotDone(why) if why.contains("no answer within") => {
+            DocumentError::NotDone(_) if kind == ErrorKind::TimedOut => {
                 let hint = "a slow query needs an index, or more time (--timeout, or 'within'); in a cluster, also check \
                             that a majority of the nodes is up and connected";
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", hint, None)
@@ -158,7 +163,9 @@ impl From<DocumentError> for Problem {
                 let hint = "do not repeat the write; read its documents, or ask GET /v1/outcome/KEY if it had an idempotency key";
                 (StatusCode::INTERNAL_SERVER_ERROR, "answer_lost", hint, None)
             }
-            DocumentError::Unknown(why) if why == KEY_SUPERSEDED => (StatusCode::CONFLICT, SUPERSEDED, "", None),
+            DocumentError::Unknown(_) if kind == ErrorKind::KeySuperseded => {
+                (StatusCode::CONFLICT, SUPERSEDED, "", None)
+            }
             DocumentError::Unknown(_) => {
                 let hint = "repeat it with the same idempotency key, or GET /v1/outcome/KEY; without a key read before you repeat";
                 (StatusCode::GATEWAY_TIMEOUT, "unknown", hint, None)

@@ -73,6 +73,7 @@ impl HttpRequest {
             }
         };
         text.map_err(|fault| match &fault {
+            // Only the text tells: serde_json keeps its error codes private.
             JsonFault::Invalid(error, _) if error.to_string().starts_with("recursion limit") => deep(),
             JsonFault::TooLong(_) => too_large(
                 format!("the body {fault}"),

@@ -8,8 +8,9 @@ use super::replies::{ReceiptBody, WriteReply, answer, lost, receipt_headers};
 use super::request::HttpRequest;
 use super::worker;
 use crate::base::access_key::{Need, Right};
+use crate::base::error::ErrorKind;
 use crate::protocol::access_keys::fence_of;
-use crate::protocol::replicated_log::{Consistency, LOCK_LOST};
+use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::{
     BatchWrite, CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, Write,
     WriteReceipt, Written,
@@ -103,7 +104,7 @@ impl AppState {
     ) -> Result<WriteReceipt<CommandResult>, Problem> {
         let fence = asked.caller.key().map(|key| fence_of(key));
         match self.store.commit(command, asked.key()?, fence, asked.timeout()?).await {
-            Err(DocumentError::NotDone(why)) if why == LOCK_LOST => Err(AccessError::WrongKey.into()),
+            Err(error) if error.kind() == ErrorKind::LockLost => Err(AccessError::WrongKey.into()),
             outcome => Ok(outcome?),
         }
     }

@@ -2,6 +2,7 @@
 
 use super::content::{Extent, File, Labels};
 use super::query::RingNode;
+use crate::base::error::texts::{FILE_NOT_FOUND, FILE_OUTDATED, FOLDER_NOT_EMPTY, NO_FOLDER, NO_UPLOAD};
 use crate::base::id::{Incarnation, NodeId};
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::ids::{PartId, PushId};
@@ -285,7 +286,7 @@ pub enum Refusal {
     Invalid,
     #[error("the push was given up")]
     PushEnded,
-    #[error("file not found")]
+    #[error("{FILE_NOT_FOUND}")]
     NotFound,
     #[error("the file has version {0}")]
     Version(u64),
@@ -301,13 +302,13 @@ pub enum Refusal {
     HoldsParts(u64),
     #[error("the ring has had too many nodes")]
     TooManyNodes,
-    #[error("the upload has ended")]
+    #[error("{NO_UPLOAD}")]
     NoUpload,
-    #[error("another change came first")]
+    #[error("{FILE_OUTDATED}")]
     Outdated,
-    #[error("the folder does not exist")]
+    #[error("{NO_FOLDER}")]
     NoFolder,
-    #[error("the folder is not empty")]
+    #[error("{FOLDER_NOT_EMPTY}")]
     NotEmpty,
     /// The guard has stopped the command, because its target was changed at this index.
     #[error("another change of the file came first")]

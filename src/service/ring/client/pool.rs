@@ -4,7 +4,7 @@ use super::connection::Connection;
 use crate::base::error::Effect;
 use crate::service::ring::client_rules::AGAIN_AFTER;
 use crate::service::ring::text::json::JsonRequest;
-use crate::service::ring::text::reply::{ErrorCode, FENCED, REMOVED};
+use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
 use crate::web::tls::{Endpoint, LeftAddresses, TrustedRoots};
 use std::collections::BTreeSet;
@@ -207,7 +207,7 @@ impl Pool {
             let connection = self.open(endpoint, PING_TIMEOUT);
             match connection.ok().map(|mut connection| connection.ask(&RingRequest::Ping)) {
                 None | Some(Err(ClientError::Broken { .. })) => silent.push(endpoint.clone()),
-                Some(Err(refusal)) if [REMOVED, FENCED].iter().any(|words| refusal.to_string().contains(words)) => {}
+                Some(Err(refusal)) if refusal.is_from_retired_node() => {}
                 Some(_) => break,
             }
             rest = &rest[1..];

@@ -6,6 +6,7 @@ use super::node_connection::NodeConnection;
 use super::options::GatewayLimits;
 use super::state::GatewayState;
 use crate::base::access_key::{self, name_in};
+use crate::base::error::texts::{FILE_NOT_FOUND, GATEWAY_TOKEN_WRONG, OUTCOME_UNKNOWN, TOKEN_MISSING};
 use crate::service::ring::client_rules::{BLOCK_BYTES, ReadPosition};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::reply::{ErrorCode, RequestError, error, error_with_code};
@@ -67,9 +68,9 @@ async fn admitted(
                 Err(ClientError::Denied(_)) => Err(denied(access_key::UNKNOWN)),
                 Err(nobody) => Err(unavailable(&nobody)),
             },
-            None => Err(denied("the token is not this gateway's")),
+            None => Err(denied(GATEWAY_TOKEN_WRONG)),
         },
-        _ => Err(denied("send AUTH <token> first")),
+        _ => Err(denied(TOKEN_MISSING)),
     };
     let shared = match checked {
         Ok(shared) => shared,
@@ -98,7 +99,7 @@ async fn pull(
         match FailoverRead::begin(shared.nodes.clone(), ReadPosition::new(name, (0, SIZE_MAX), None)).await {
             Ok(reading) => reading,
             Err(trouble) if trouble.code() == Some(ErrorCode::NotFound) => {
-                return refuse(client, error("file not found")).await;
+                return refuse(client, error(FILE_NOT_FOUND)).await;
             }
             Err(ClientError::Refused(refused)) => return refuse(client, refused).await,
             Err(trouble) => return refuse(client, unavailable(&trouble)).await,
@@ -183,7 +184,7 @@ async fn pipe(
             ProxyEnd::Silent(why) => {
                 nodes.failed(&node);
                 if !replay.whole {
-                    let why = format!("{node} failed before it answered ({why}): it is not known whether it was done");
+                    let why = format!("{node} failed before it answered ({why}): it is {OUTCOME_UNKNOWN} it was done");
                     return refuse(client, unavailable(&why)).await;
                 }
             }

@@ -35,8 +35,7 @@ use crate::component::{
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::VoterSet;
 use crate::protocol::replicated_log::{
-    Consistency, FENCED, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadDate, ReadStatus, ReplicaDisabled,
-    RunsAlone,
+    Consistency, LogLeader, LogMembers, MembersOverdue, ReadDate, ReadStatus, ReplicaDisabled, RunsAlone,
 };
 use crate::service::ring::catalog::{Answer, BYTES_MAX, DEFAULT_BYTES_MAX, NodeState, OtherBytes, Query};
 use crate::service::ring::chunk_store::{self, Ask, Damage, Response, StoreCallError, StoreError};
@@ -475,11 +474,11 @@ impl Machines {
             self.moves.repair_again();
         } else if let Some(MembersOverdue(nodes)) = event.get() {
             self.membership_sync.overdue(nodes, env);
-        } else if event.get::<ReplicaDisabled>().is_some_and(|disabled| disabled.why == REMOVED) {
+        } else if event.get::<ReplicaDisabled>().is_some_and(ReplicaDisabled::is_removed) {
             (self.is_removed, env.shared.leads) = (true, false);
             self.node_commands.was_removed(env);
         } else if let Some(disabled) = event.get::<ReplicaDisabled>() {
-            self.is_fenced = disabled.why.starts_with(FENCED);
+            self.is_fenced = disabled.is_fenced();
         }
     }
 

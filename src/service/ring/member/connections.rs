@@ -17,6 +17,7 @@
 use super::signal::ClientId;
 use crate::base::access_key::{AccessKey, name_in};
 use crate::base::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
+use crate::base::error::texts::{TOKEN_MISSING, TOKEN_WRONG};
 use crate::base::error::{CallError, Effect};
 use crate::base::time::Time;
 use crate::component::{Reply as ReplyTo, StreamId, StreamInput, StreamOp};
@@ -405,16 +406,14 @@ impl Connections {
                     (client.is_admitted, client.key) = (false, None);
                     return self.begin(number, RingRequest::Auth(key));
                 }
-                Some(ParsedInput::Request(RingRequest::Auth(_))) => {
-                    error_with_code(ErrorCode::Auth, "the token is wrong")
-                }
+                Some(ParsedInput::Request(RingRequest::Auth(_))) => error_with_code(ErrorCode::Auth, TOKEN_WRONG),
                 Some(ParsedInput::Request(RingRequest::Json(JsonRequest::Session(id)))) if client.is_admitted => {
                     client.session = Some(NumberedKeys::new(id));
                     client.reply("OK\n", outputs);
                     continue;
                 }
                 Some(ParsedInput::Request(request)) if client.is_admitted => return self.begin(number, request),
-                Some(ParsedInput::Request(_)) => error_with_code(ErrorCode::Auth, "send AUTH <token> first"),
+                Some(ParsedInput::Request(_)) => error_with_code(ErrorCode::Auth, TOKEN_MISSING),
                 Some(ParsedInput::Refused(InvalidRequest { text, then: AfterError::Close })) => error(&text),
                 Some(ParsedInput::Refused(InvalidRequest { text, .. })) => {
                     client.reply(error(&text), outputs);

@@ -8,13 +8,11 @@ use super::memory::Memory;
 use super::message::Request;
 use super::signal::{ClientId, Failure, Host, OpenQuery, ProposalResult, Requester, Signal};
 use super::topology::Topology;
-use crate::base::error::{CallError, Effect};
+use crate::base::error::{Effect, ErrorKind};
 use crate::base::id::NodeId;
 use crate::component::{Context, Time, Zones};
 use crate::protocol::access_keys::fence_of;
-use crate::protocol::replicated_log::{
-    Consistency, KEY_SUPERSEDED, KEYS_FULL, NO_ROOM, NumberedKeys, Propose, RequestKey,
-};
+use crate::protocol::replicated_log::{Consistency, NumberedKeys, Propose, RequestKey};
 use crate::service::ring::catalog::{self, Command, Query, Refusal, Settlement};
 use crate::service::ring::chunk_store;
 use crate::service::ring::netmap::NodeStatus;
@@ -182,10 +180,12 @@ impl<C: Host> Env<'_, '_, C> {
         self.cx.call(proposal.fenced(fence.as_ref()), self.deadline(requester), move |result| {
             signal(match result {
                 Ok(done) => catalog::outcome(&done.reply).map(|it| (it, done.index)).map_err(Failure::Refused),
-                Err(CallError::Refused(why)) if why == NO_ROOM => Err(Failure::NoRoom),
-                Err(CallError::Refused(why)) if why == KEY_SUPERSEDED => Err(Failure::SessionEnded),
-                Err(CallError::Refused(why)) if why == KEYS_FULL => Err(Failure::TooManySessions),
-                Err(error) if error.effect() == Effect::NotDone => Err(Failure::NotDone),
+                Err(error) if error.effect() == Effect::NotDone => Err(match error.kind() {
+                    ErrorKind::NoSpace => Failure::NoRoom,
+                    ErrorKind::KeySuperseded => Failure::SessionEnded,
+                    ErrorKind::TooManyKeys => Failure::TooManySessions,
+                    _ => Failure::NotDone,
+                }),
                 Err(_) => Err(Failure::Unknown),
             })
         });

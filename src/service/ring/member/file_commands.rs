@@ -3,6 +3,7 @@
 
 use super::env::{Env, session_ended, too_many_sessions, unavailable};
 use super::signal::{ClientId, Failure, Host, ProposalResult, QueryResult, Requester};
+use crate::base::error::texts::OUTCOME_UNKNOWN;
 use crate::service::ring::catalog::{Answer, Command, ListQuery, Listed, Outcome, Page, Query, Refusal};
 use crate::service::ring::ids::PushId;
 use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine};
@@ -74,7 +75,7 @@ impl FileCommands {
             Err(Failure::SessionEnded) => session_ended().into(),
             Err(Failure::TooManySessions) => too_many_sessions().into(),
             Err(Failure::NotDone) => unavailable("no quorum: nothing was done").into(),
-            _ => unavailable("no quorum: it is not known whether it was done").into(),
+            _ => unavailable(&format!("no quorum: it is {OUTCOME_UNKNOWN} it was done")).into(),
         };
         env.shared.clients.answer(id, reply);
     }

@@ -13,6 +13,7 @@ use super::message::Request;
 use super::signal::{ClientId, Failure, Host, NodeAnswer, ProposalResult, QueryResult, Requester, Signal};
 use super::sources::HAS_TIMEOUT;
 use crate::base::error::CallError;
+use crate::base::error::texts::OUTCOME_UNKNOWN;
 use crate::base::event::Event;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
@@ -270,9 +271,11 @@ impl Running {
     fn unknown(&self) -> RingReply {
         match self.goal {
             Goal::Drain(_) => reply::drain_unknown(),
-            Goal::Rebalance(_) => unavailable("no quorum: it is not known whether the request was stored"),
+            Goal::Rebalance(_) => unavailable(&format!("no quorum: it is {OUTCOME_UNKNOWN} the request was stored")),
             Goal::Join(_) => reply::unconfirmed(),
-            _ => unavailable("no quorum: it is not known whether the ring's order was changed; repeat the request"),
+            _ => unavailable(&format!(
+                "no quorum: it is {OUTCOME_UNKNOWN} the ring's order was changed; repeat the request"
+            )),
         }
         .into()
     }

@@ -9,6 +9,7 @@ use super::env::{Env, unavailable};
 use super::memory::{RESUMES_WITH_BYTES, Share};
 use super::signal::{Asked, ClientId, Host, NodeAnswer, QueryResult, Requester};
 use super::sources;
+use crate::base::error::texts::{self, AT_MOST, FILE_NOT_FOUND};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
 use crate::service::ring::catalog::{Answer, Command, Completion, Content, Extent, File, NewFile, Query, Refusal};
@@ -175,9 +176,7 @@ impl Pulls {
             }
             End::Lost(Unavailable { part, parts, holders }) => {
                 let holders = Vec::from_iter(holders.iter().map(|node| env.shared.topology.port(*node)));
-                env.shared
-                    .clients
-                    .write(id, unavailable(&format!("part {part}/{parts} holders {}", holders.join(","))));
+                env.shared.clients.write(id, unavailable(&texts::part_unavailable(part, parts, &holders.join(","))));
             }
         }
         env.shared.clients.end(id, download.format == ReadFormat::Whole);
@@ -325,7 +324,7 @@ impl Download {
             }
         };
         if self.assembly.is_some() && file.content.size > env.shared.config.size_max {
-            let text = format!("at most {} bytes are allowed: nothing was stored", env.shared.config.size_max);
+            let text = format!("{AT_MOST} {} bytes are allowed: nothing was stored", env.shared.config.size_max);
             return Err(End::Refused(error(&text)));
         }
         let keeps_range = self.has_begun || self.file.is_some() && planted!(env.shared.config.mutant, OldLength);
@@ -482,7 +481,7 @@ impl ReadFormat {
             ReadFormat::Range(..) | ReadFormat::Extent(..) => error_with_code(ErrorCode::NotFound, name.as_str()),
             ReadFormat::Described(..) => reply::not_found(),
             ReadFormat::Parts => reply::refused(&Refusal::Outdated),
-            _ => error("file not found"),
+            _ => error(FILE_NOT_FOUND),
         }
     }
 }

@@ -16,9 +16,10 @@ use super::env::{Env, TIMEOUT, session_ended, too_many_sessions, unavailable};
 use super::memory::{GRANTED_BYTES_MAX, Share};
 use super::puts::{self, Length, Puts, WINDOW};
 use super::signal::{ClientId, Failure, Host, NodeAnswer, ProposalResult, QueryResult, Requester};
+use crate::base::error::texts::{AT_MOST, NO_ROOM, OUTCOME_UNKNOWN};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
-use crate::protocol::replicated_log::{Consistency, NO_ROOM};
+use crate::protocol::replicated_log::Consistency;
 use crate::service::ring::catalog::{
     Answer, Command, Completion, Extent, Labels, NewFile, Outcome, Query, Refusal, Settlement,
 };
@@ -114,7 +115,7 @@ impl Pushes {
     ) {
         let size_max = env.shared.config.size_max;
         if size.is_some_and(|size| size > size_max) {
-            let text = format!("invalid size for FILE PUSH: at most {size_max} bytes are allowed");
+            let text = format!("invalid size for FILE PUSH: {AT_MOST} {size_max} bytes are allowed");
             return env.shared.clients.answer(id, error(&text));
         }
         let mut push = Push {
@@ -319,7 +320,7 @@ impl Pushes {
             Err(failure) if failure == Failure::NotDone || push.stage == Stage::Adding => {
                 unavailable("no quorum: nothing was stored").into()
             }
-            _ => unavailable("no quorum: it is not known whether the file was stored; ask FILE STAT").into(),
+            _ => unavailable(&format!("no quorum: it is {OUTCOME_UNKNOWN} the file was stored; ask FILE STAT")).into(),
         };
         self.end(id, reply, is_settled, env);
     }
@@ -595,7 +596,9 @@ impl Stream {
             }
         }
         match env.shared.config.size_max {
-            most if self.size() > most => Err(error(&format!("at most {most} bytes are allowed: nothing was stored"))),
+            most if self.size() > most => {
+                Err(error(&format!("{AT_MOST} {most} bytes are allowed: nothing was stored")))
+            }
             _ => Ok(()),
         }
     }
@@ -705,7 +708,7 @@ impl NewUploads {
             Ok(_) => json::end_line(&PushId { incarnation: env.cx.me(), number }).into(),
             Err(Failure::Refused(why)) => refused(&why).into(),
             Err(Failure::NotDone) => unavailable("no quorum: nothing was done").into(),
-            Err(_) => unavailable("no quorum: it is not known whether the upload has begun").into(),
+            Err(_) => unavailable(&format!("no quorum: it is {OUTCOME_UNKNOWN} the upload has begun")).into(),
         };
         env.shared.clients.answer(id, reply);
     }

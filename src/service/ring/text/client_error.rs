@@ -1,8 +1,9 @@
 //! The errors of a client on a connection.
 
 use super::super::name::NameError;
-use super::request_error::{ErrorCode, RequestError, UNKNOWN, explanation};
+use super::request_error::{ErrorCode, RequestError, explanation};
 use crate::base::error::Effect;
+use crate::base::error::texts::{Cause, OUTCOME_UNKNOWN};
 
 /// The reason why a request of a ring's client has failed. [`ClientError::effect`] returns whether it took effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -44,7 +45,7 @@ pub enum ClientError {
 }
 
 fn outcome(effect: Effect) -> String {
-    if effect == Effect::Unknown { format!("it is {UNKNOWN} it was done") } else { "nothing was done".into() }
+    if effect == Effect::Unknown { format!("it is {OUTCOME_UNKNOWN} it was done") } else { "nothing was done".into() }
 }
 
 impl ClientError {
@@ -72,6 +73,16 @@ impl ClientError {
 
     /// Returns whether a part of one file has no copy that answers. Other requests may well succeed at the same node.
     pub(crate) fn lacks_part(&self) -> bool {
-        matches!(self, ClientError::Refused(why) if why.code == Some(ErrorCode::Unavailable) && why.text.starts_with("part "))
+        matches!(self, ClientError::Refused(why) if why.code == Some(ErrorCode::Unavailable) && Cause::PartUnavailable.is_in(&why.text))
+    }
+
+    /// Returns whether the node was removed from the ring or is fenced, so that it refuses every request.
+    pub(crate) fn is_from_retired_node(&self) -> bool {
+        Cause::RingNodeRetired.is_in(&self.to_string())
+    }
+
+    /// Returns whether the token is missing or wrong. The refusal of an access key has the same code.
+    pub(crate) fn lacks_token(&self) -> bool {
+        matches!(self, ClientError::Refused(why) if why.code == Some(ErrorCode::Auth) && Cause::BadToken.is_in(&why.text))
     }
 }

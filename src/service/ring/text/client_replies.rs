@@ -5,6 +5,7 @@ use super::super::durability::Durability;
 use super::super::name::percent_decode;
 use super::client_error::ClientError;
 use super::request_error::{ErrorCode, RequestError};
+use crate::base::error::texts::Cause;
 
 /// The first line of `FILE LIST`.
 pub const CSV_HEADER: &str = "name,start,size,version,parts,copies,mtime,root\n";
@@ -89,7 +90,7 @@ pub fn accepted(line: &str) -> Result<&str, ClientError> {
     let (first, rest) = text.split_once(' ').unwrap_or((text, ""));
     let (code, text) = match ErrorCode::ALL.into_iter().find(|code| code.text() == first) {
         Some(code) => (Some(code), rest),
-        None => ((text == "file not found").then_some(ErrorCode::NotFound), text),
+        None => (Cause::FileNotFound.is_in(text).then_some(ErrorCode::NotFound), text),
     };
     Err(RequestError { code, text: text.to_owned() }.into())
 }

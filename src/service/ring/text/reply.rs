@@ -9,13 +9,14 @@ use super::super::what_if::AvailabilitySummary;
 use super::client_replies::{FOLDER_COLUMNS, FileRow, FileStat, ListLine, PushReceipt, RangeHeader};
 use super::request::{ChunkName, escaped};
 use crate::base::access_key::KeyRing;
+use crate::base::error::texts::{FILE_NOT_FOUND, OUTCOME_UNKNOWN, RING_NODE_FENCED, RING_NODE_REMOVED};
 use crate::base::id::NodeId;
 use bytes::Bytes;
 use std::fmt::{self, Write};
 
 pub use super::client_replies::CSV_HEADER;
 pub(crate) use super::request_error::explanation;
-pub use super::request_error::{ErrorCode, RequestError, UNKNOWN, effect, error, error_with_code};
+pub use super::request_error::{ErrorCode, RequestError, effect, error, error_with_code};
 
 /// A reply, or a piece of a long one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -122,7 +123,7 @@ pub fn unconfirmed() -> RequestError {
 }
 
 pub fn not_found() -> RequestError {
-    error_with_code(ErrorCode::NotFound, "file not found")
+    error_with_code(ErrorCode::NotFound, FILE_NOT_FOUND)
 }
 
 /// The answer to a request whose command the catalog has refused.
@@ -157,26 +158,27 @@ pub fn parts_left(left: u64) -> RingReply {
 
 /// The answer to `NODE DRAIN` while no majority of the nodes answers.
 pub fn drain_unknown() -> RequestError {
-    let text = "no majority of the nodes answers, so it is not known whether parts are left: keep the node running, and \
-                repeat NODE DRAIN until the answer is OK";
-    error_with_code(ErrorCode::Unavailable, text)
+    let text = format!(
+        "no majority of the nodes answers, so it is {OUTCOME_UNKNOWN} parts are left: keep the node running, and \
+                repeat NODE DRAIN until the answer is OK"
+    );
+    error_with_code(ErrorCode::Unavailable, &text)
 }
-
-/// These words are in every answer of a fenced node.
-pub(crate) const FENCED: &str = "this node is fenced";
 
 /// The answer to every request at a fenced node.
 pub(crate) fn fenced() -> RequestError {
     let text =
         "because another cluster serves in its place: nothing was done. Ask another node, and see `nodewright status`";
-    error_with_code(ErrorCode::Unavailable, &format!("{FENCED}, {text}"))
+    error_with_code(ErrorCode::Unavailable, &format!("{RING_NODE_FENCED}, {text}"))
 }
 
 /// The answer to `NODE DRAIN` and `NODE FORGET` if the log has not confirmed the removal.
 pub fn vote_unknown() -> RequestError {
-    let text = "the node has left the ring, but it is not known whether it still votes: a majority of the other nodes \
-                must answer. Keep the node running if you can, and repeat the request at another node";
-    error_with_code(ErrorCode::Unavailable, text)
+    let text = format!(
+        "the node has left the ring, but it is {OUTCOME_UNKNOWN} it still votes: a majority of the other nodes \
+                must answer. Keep the node running if you can, and repeat the request at another node"
+    );
+    error_with_code(ErrorCode::Unavailable, &text)
 }
 
 /// The answer to `NODE DRAIN` and `NODE FORGET` if other services use the log.
@@ -188,12 +190,9 @@ pub fn still_votes(node: NodeId) -> String {
     )
 }
 
-/// These words are in every answer of a node that was removed.
-pub const REMOVED: &str = "this node was removed from the ring";
-
 /// The answer to every request at a node that was removed.
 pub fn removed() -> RequestError {
-    error_with_code(ErrorCode::Unavailable, &format!("{REMOVED}: nothing was done. Ask another node"))
+    error_with_code(ErrorCode::Unavailable, &format!("{RING_NODE_REMOVED}: nothing was done. Ask another node"))
 }
 
 /// The answer to `NODE DRAIN` and `NODE FORGET` if too few nodes would remain.

@@ -1,18 +1,13 @@
 //! Why a request failed, for people and for programs.
 
 use crate::base::error::Effect;
+use crate::base::error::texts::Cause;
 use std::fmt;
 use thiserror::Error;
 
-/// These words are in the text of every error after which a request may have had an effect.
-pub const UNKNOWN: &str = "not known whether";
-
-/// The start of the error for a `FILE JSON` that a node cannot read. It has no code in version 0.3, so the text must stay.
-pub(super) const INVALID_JSON: &str = "invalid request for FILE JSON";
-
 /// Returns whether a request that failed with this error text took effect.
 pub fn effect(text: &str) -> Effect {
-    if text.contains(UNKNOWN) { Effect::Unknown } else { Effect::NotDone }
+    if Cause::OutcomeUnknown.is_in(text) { Effect::Unknown } else { Effect::NotDone }
 }
 
 /// The reason why a request failed. [`RequestError::effect`] returns whether the request took effect.
@@ -87,7 +82,7 @@ impl RequestError {
 
     /// Returns whether the node could not read a `FILE JSON`, as if it is too old for that request. It reads the next line.
     pub(crate) fn is_unknown_json(&self) -> bool {
-        self.text.starts_with(INVALID_JSON)
+        Cause::InvalidJson.is_in(&self.text)
     }
 
     /// The line `ERR <text>` or `ERR <CODE> <text>`, with its end.

@@ -6,9 +6,9 @@ use super::stacks::{NAMES, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
 use nodewright::CallError;
 use nodewright::component::{ComponentStack, DiskOp};
-use nodewright::error::Effect;
+use nodewright::error::{Effect, ErrorKind};
 use nodewright::id::Kind;
-use nodewright::protocol::replicated_log::{self as log, Consistency, Mutant, NO_ROOM, Propose, ReplicatedLog};
+use nodewright::protocol::replicated_log::{self as log, Consistency, Mutant, Propose, ReplicatedLog};
 use nodewright::protocol::replicated_map::{CHANNEL, Get, MapState, ReplicatedMap, Transaction};
 use nodewright::sim::check::Violation;
 use nodewright::sim::{DiskFaults, EventCounts, FaultClass, FaultPlan, NodeIndex, RunResult, Setup, World};
@@ -96,7 +96,7 @@ impl FullRun<'_> {
             }
             let node = self.any_node();
             match self.put(node) {
-                Err(CallError::Refused(why)) if why == NO_ROOM => break,
+                Err(error @ CallError::Refused(_)) if error.kind() == ErrorKind::NoSpace => break,
                 Err(error) if failures == 30 => {
                     return Err(Violation::new(WAY_OUT, format!("no refusal, but: {error}")));
                 }

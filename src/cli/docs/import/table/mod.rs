@@ -349,6 +349,8 @@ pub(super) struct TableReader<R> {
     /// The line at which the import starts.
     from: u64,
     is_before_header: bool,
+    /// Whether reading has failed because the table ends before the line `from`.
+    pub(super) lacks_from: bool,
     /// The line of the first row that was not returned.
     line: u64,
 }
@@ -356,7 +358,7 @@ pub(super) struct TableReader<R> {
 impl<R: Read> TableReader<R> {
     pub(super) fn new(input: R, table: Table, from: u64) -> Self {
         let (rows, is_before_header) = (Rows::new(input, table.layout.dialect), table.layout.has_header);
-        TableReader { rows, table, from, is_before_header, line: from }
+        TableReader { rows, table, from, is_before_header, line: from, lacks_from: false }
     }
 
     /// Returns the next document, and the line in which it starts.
@@ -369,7 +371,8 @@ impl<R: Read> TableReader<R> {
                 return Ok(Some((line, document)));
             }
         }
-        if self.from > self.rows.next_line() + 1 { Err(NO_SUCH_POSITION.into()) } else { Ok(None) }
+        self.lacks_from = self.from > self.rows.next_line() + 1;
+        if self.lacks_from { Err(NO_SUCH_POSITION.into()) } else { Ok(None) }
     }
 
     pub(super) fn line(&self) -> u64 {

@@ -1,7 +1,7 @@
 //! Errors, with the codes that S3 clients know.
 
 use crate::base::error::Effect;
-use crate::service::ring::catalog::Refusal;
+use crate::base::error::texts::Cause;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::reply::ErrorCode;
 use hyper::StatusCode;
@@ -77,15 +77,15 @@ impl S3Error {
 impl From<ClientError> for S3Error {
     fn from(error: ClientError) -> Self {
         let text = if let ClientError::Refused(why) = &error { why.text.as_str() } else { "" };
-        let is = |refusal: Refusal| text.starts_with(&refusal.to_string());
+        let is = |cause: Cause| cause.is_in(text);
         let (status, code) = match (&error, error.code()) {
             // This text has a name in it, which must not decide about the effect.
             (ClientError::Denied(_), _) | (_, Some(ErrorCode::Auth)) => (StatusCode::FORBIDDEN, "AccessDenied"),
             _ if error.effect() == Effect::Unknown => (StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
-            _ if is(Refusal::NoFolder) => return S3Error::no_bucket(),
-            _ if is(Refusal::NoUpload) => return S3Error::no_upload(),
-            _ if is(Refusal::NotEmpty) => (StatusCode::CONFLICT, "BucketNotEmpty"),
-            _ if is(Refusal::Outdated) => (StatusCode::SERVICE_UNAVAILABLE, OVERTAKEN),
+            _ if is(Cause::NoFolder) => return S3Error::no_bucket(),
+            _ if is(Cause::NoUpload) => return S3Error::no_upload(),
+            _ if is(Cause::FolderNotEmpty) => (StatusCode::CONFLICT, "BucketNotEmpty"),
+            _ if is(Cause::FileOutdated) => (StatusCode::SERVICE_UNAVAILABLE, OVERTAKEN),
             (_, Some(ErrorCode::NotFound)) => return S3Error::no_key(),
             (_, Some(ErrorCode::Conflict)) => (StatusCode::CONFLICT, CONFLICT),
             (_, Some(ErrorCode::Full)) => (StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage"),
@@ -93,7 +93,7 @@ impl From<ClientError> for S3Error {
             (_, Some(ErrorCode::Busy)) => (StatusCode::SERVICE_UNAVAILABLE, "SlowDown"),
             (ClientError::Changed, _) => (StatusCode::SERVICE_UNAVAILABLE, OVERTAKEN),
             (ClientError::Local(why), _) => return S3Error::bad("IncompleteBody", why),
-            (ClientError::Refused(_), None) if text.contains("at most") => (StatusCode::BAD_REQUEST, "EntityTooLarge"),
+            (ClientError::Refused(_), None) if is(Cause::TooLong) => (StatusCode::BAD_REQUEST, "EntityTooLarge"),
             (ClientError::Refused(_), None) => (StatusCode::BAD_REQUEST, "InvalidRequest"),
             _ => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
         };
@@ -104,6 +104,7 @@ impl From<ClientError> for S3Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::service::ring::catalog::Refusal;
     use crate::service::ring::text::reply::{error_with_code, refused};
 
     #[test]

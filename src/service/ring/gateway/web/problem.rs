@@ -1,8 +1,8 @@
 //! Error responses in JSON.
 
 use super::super::bodies::{ResponseBody, json};
-use crate::base::access_key;
 use crate::base::error::Effect;
+use crate::base::error::texts::Cause;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::reply::ErrorCode;
 use crate::web::server::auth::AccessError;
@@ -38,7 +38,7 @@ impl GatewayProblem {
         match self.code {
             "auth" => GatewayProblem { status: StatusCode::FORBIDDEN, code: "forbidden", ..self },
             // The key was removed before a later connection of this request.
-            "unavailable" if self.message.contains(access_key::UNKNOWN) => AccessError::WrongKey.into(),
+            "unavailable" if Cause::AccessKeyUnknown.is_in(&self.message) => AccessError::WrongKey.into(),
             _ => self,
         }
     }
