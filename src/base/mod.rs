@@ -9,6 +9,7 @@ mod lab;
 
 #[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "each service and the command use a part"))]
 pub mod access_key;
+pub(crate) mod address;
 pub mod codec;
 pub mod connection_limit;
 pub(crate) mod encoding;

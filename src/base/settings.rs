@@ -245,19 +245,9 @@ impl Setting for u64 {
     }
 }
 
-/// Reads `500ms`, `20s`, `1.5s`, `10m`, `2h` or `7d`, for files, variables and options alike.
+/// Reads `500ms`, `20s`, `1.5s`, `10m`, `2h`, `7d` or `1h 30m`, for files, variables and options alike.
 pub(crate) fn duration(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
-    let seconds: f64 = match unit {
-        "us" => 1e-6,
-        "ms" => 1e-3,
-        "s" => 1.0,
-        "m" | "min" => 60.0,
-        "h" => 3600.0,
-        "d" => 86_400.0,
-        _ => return None,
-    };
-    Duration::try_from_secs_f64(number.trim().parse::<f64>().ok()? * seconds).ok()
+    humantime::parse_duration(text).ok()
 }
 
 impl Setting for Duration {
@@ -410,6 +400,20 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         for bytes in std::iter::repeat_with(|| random.u64(..1 << 20) << random.u32(..40)).take(1000) {
             assert_eq!(bytes.write().and_then(|text| u64::read(&toml_value(&text))), Some(bytes));
+        }
+    }
+
+    #[test]
+    fn durations_need_a_unit() {
+        let short = [("250us", 250), ("500ms", 500_000), ("1.5s", 1_500_000), ("0.1s", 100_000), ("20 s", 20_000_000)];
+        for (text, micros) in short {
+            assert_eq!(duration(text), Some(Duration::from_micros(micros)), "{text}");
+        }
+        for (text, minutes) in [("10m", 10), ("10min", 10), ("1.5h", 90), ("1h 30m", 90), ("7d", 7 * 24 * 60)] {
+            assert_eq!(duration(text), Some(Duration::from_mins(minutes)), "{text}");
+        }
+        for text in ["", "5", "s", "-1s", "1,5s", "5x"] {
+            assert_eq!(duration(text), None, "{text}");
         }
     }
 

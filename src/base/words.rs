@@ -77,30 +77,10 @@ pub fn escape(text: &str) -> String {
     markup
 }
 
-/// Percent-encodes `text` as a part of an address. Only ASCII letters, digits and `-_.~` stay unchanged.
+/// Percent-encodes `text` as a part of a URL. Only ASCII letters, digits and `-_.~` stay unchanged.
 #[cfg(feature = "pages")]
 pub fn percent_encoded(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out += &format!("%{byte:02X}");
-        }
-    }
-    out
-}
-
-/// Replaces each `%` and its two hexadecimal digits by that byte. Any other `%` stays, and makes the flag false.
-#[cfg(any(feature = "pages", feature = "ring"))]
-pub fn percent_decoded(mut text: &[u8]) -> (Vec<u8>, bool) {
-    let (mut out, mut is_well_formed) = (Vec::with_capacity(text.len()), true);
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    while let [first, rest @ ..] = text {
-        let escaped = if let [b'%', high, low, ..] = *text { digit(high).zip(digit(low)) } else { None };
-        is_well_formed &= escaped.is_some() || *first != b'%';
-        out.push(escaped.map_or(*first, |(high, low)| (high << 4 | low) as u8));
-        text = if escaped.is_some() { &rest[2..] } else { rest };
-    }
-    (out, is_well_formed)
+    use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }

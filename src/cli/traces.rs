@@ -84,6 +84,6 @@ pub fn load(paths: &[PathBuf]) -> Result<(Trace, Vec<PathBuf>), CliError> {
 fn read(path: &Path) -> Result<Trace, CliError> {
     protect_input(path);
     let file = File::open(path).map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
-    Trace::load(BufReader::new(Decoder::new(file)))
+    Trace::load(BufReader::new(Decoder::lossy(file)))
         .map_err(|error| CliError::usage(format!("{}, {error}", path.display())))
 }

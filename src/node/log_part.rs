@@ -129,7 +129,7 @@ impl Node {
     #[cfg(feature = "replicated_log")]
     fn host(&self) -> String {
         let address = self.advertise.as_deref().or(self.listen.as_deref()).unwrap_or_default();
-        match address.rsplit_once(':').map_or(address, |(host, _)| host) {
+        match crate::base::address::split(address).0 {
             "" | "0.0.0.0" | "[::]" | "127.0.0.1" | "[::1]" | "localhost" => {
                 std::fs::read_to_string("/proc/sys/kernel/hostname").map_or("localhost".into(), |it| it.trim().into())
             }

@@ -4,6 +4,7 @@ use super::builder::{Node, Pages, Tls};
 use super::part::{Part, Serve};
 use super::running::Running;
 use super::web_servers::WebServers;
+use crate::base::address;
 use crate::base::error::CallError;
 use crate::base::settings::Wrong;
 use crate::component::WiringFault;
@@ -172,7 +173,7 @@ impl Node {
         addresses
             .extend(web.pages.iter().flat_map(|pages| pages.hosts.iter().chain([&pages.listen])).map(String::as_str));
         addresses.extend(web.service.iter().map(|service| service.address()));
-        let host = |it: &str| it.rsplit_once(':').map_or(it, |(host, _)| host).trim_matches(['[', ']']).to_owned();
+        let host = |it: &str| address::host(it).to_owned();
         let is_wildcard = |host: &String| host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
         let hosts: Vec<String> = addresses.into_iter().map(host).filter(|host| !is_wildcard(host)).collect();
         if let Some(host) = hosts.first().filter(|_| !hosts.iter().any(|host| certificate.names(host))) {
@@ -187,7 +188,9 @@ impl Node {
         let bind = |address| TcpListener::bind(address).map_err(|error| bad_address(address, &error));
         let listener = self.own_page_address().map(bind).transpose()?;
         let page = self.parts.web.pages.clone().map(|mut pages| {
-            pages.hosts.extend(pages.listen.rsplit_once(':').map(|(host, _)| host.to_owned()));
+            if let (host, Some(_)) = address::split(&pages.listen) {
+                pages.hosts.push(host.to_owned());
+            }
             BoundPage {
                 listener,
                 token_file: pages.token_file,

@@ -182,9 +182,7 @@ fn no_conversion_loses_a_value_in_silence() {
         ("genres\nDrama|Comedy\nAction|Crime\nHorror|Drama\nWar\n", "--upsert", 1, "header of one column"),
         ("to\na@x.org;b@x.org\nc@x.org;d@y.org\ne@x.org;f@x.org\n", "--upsert", 1, "header of one column"),
         ("Contacts\nname,town,job\nAda,Graz,cook\nBob,Linz\nCy,Wien,smith\n", "--upsert", 0, "header is line 2"),
-        ("\u{feff}\u{feff}_id,a\nk,1\n", "--upsert", 0, "1 replaced"),
-        ("x,y\nCafé,z\n", "--encoding=windows-1252", 0, "looks like UTF-8"),
-        (r#"{"x":"Café"}"#, "--encoding=windows-1252", 0, "looks like UTF-8"),
+        ("\u{feff}\u{feff}_id,a\nk,1\n", "--upsert", 0, "invisible sign U+FEFF"),
     ] {
         desk.says(&["import", "t", &desk.file(text), flag], status, told);
     }

@@ -141,7 +141,7 @@ struct RefusedIndex<'a> {
 impl RestorePlan {
     /// Verifies the whole file. The error describes the first defect.
     fn read(file: &mut InputFile) -> Result<Self, String> {
-        let mut lines = Lines::new(BufReader::new(Decoder::new(file)));
+        let mut lines = Lines::new(BufReader::new(Decoder::lossy(file)));
         let (mut checksum, mut number, mut end, mut index) = (0, 0, None, 0);
         let (mut collections, mut dropped) = (Vec::new(), BTreeMap::new());
         let (mut first_version, mut cluster, mut changed) = (None, None, BTreeMap::new());
@@ -248,7 +248,7 @@ impl<'a> Restoring<'a, '_> {
                 }
             }
         }
-        let (mut lines, mut number) = (Lines::new(BufReader::new(Decoder::new(file))), 0);
+        let (mut lines, mut number) = (Lines::new(BufReader::new(Decoder::lossy(file))), 0);
         while let Some(line) = lines.next().map_err(CliError::failed)? {
             self.check_stop()?;
             progress(line.len() as u64);

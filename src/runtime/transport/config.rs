@@ -324,7 +324,7 @@ impl FromStr for PeerAddr {
             Some((name, address)) => (Some(name.to_string()), address),
             None => (None, text.trim()),
         };
-        let (host, port) = address.rsplit_once(':').ok_or_else(|| wrong("there is no port"))?;
+        let (host, Some(port)) = crate::base::address::split(address) else { return Err(wrong("there is no port")) };
         let port = match port.parse::<u16>() {
             Ok(0) => return Err(wrong("port 0 cannot be dialled")),
             Ok(port) => port,

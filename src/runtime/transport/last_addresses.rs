@@ -141,7 +141,7 @@ fn place(address: &PeerAddr) -> String {
 }
 
 fn is_ip(place: &str) -> bool {
-    place.rsplit_once(':').is_some_and(|(host, _)| host.parse::<IpAddr>().is_ok())
+    crate::base::address::split(place).0.parse::<IpAddr>().is_ok()
 }
 
 /// Does not sync, because a link waits for this thread.

@@ -13,6 +13,7 @@
 
 use crate::base::error::Effect;
 use crate::base::error::texts::AT_MOST;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -179,21 +180,19 @@ pub fn parse_part_file(file: &str) -> Option<(&str, u16, u16)> {
 
 /// Escapes every byte outside `A-Za-z0-9._-`. If `dot` is set, also escapes a leading dot.
 pub fn percent_encode(bytes: &[u8], dot: bool) -> String {
-    let mut out = String::with_capacity(bytes.len());
-    for (at, byte) in bytes.iter().enumerate() {
-        match byte {
-            b'.' if dot && at == 0 => out.push_str("%2E"),
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-' => out.push(char::from(*byte)),
-            byte => out.push_str(&format!("%{byte:02X}")),
-        }
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-');
+    match bytes {
+        [b'.', rest @ ..] if dot => format!("%2E{}", percent_encoding::percent_encode(rest, ESCAPED)),
+        _ => percent_encoding::percent_encode(bytes, ESCAPED).to_string(),
     }
-    out
 }
 
 /// Reverses [`percent_encode`]. Returns `None` if a `%` lacks its two hexadecimal digits.
 pub fn percent_decode(text: &[u8]) -> Option<Vec<u8>> {
-    let (bytes, is_well_formed) = crate::base::words::percent_decoded(text);
-    is_well_formed.then_some(bytes)
+    let bytes: Vec<u8> = percent_encoding::percent_decode(text).collect();
+    // The decoder keeps a malformed escape as it is. Each valid one shortens the text by two bytes.
+    let escapes = text.iter().filter(|byte| **byte == b'%').count();
+    (bytes.len() + 2 * escapes == text.len()).then_some(bytes)
 }
 
 impl TryFrom<String> for FileName {

@@ -1,6 +1,6 @@
 //! Decodes queries and forms (`application/x-www-form-urlencoded`).
 
-use crate::base::words::percent_decoded;
+use percent_encoding::percent_decode;
 
 /// Maximum number of decoded fields. The limit keeps a large body from becoming many allocations.
 const FIELDS_MAX: usize = 4096;
@@ -15,14 +15,9 @@ pub struct Fields {
 impl Fields {
     /// Decodes `name=value&name=value`. A malformed escape stays as it is.
     pub fn parse(encoded: &[u8]) -> Self {
-        let field = |pair: &[u8]| {
-            let mut halves = pair.splitn(2, |byte| *byte == b'=').map(decode);
-            (halves.next().unwrap_or_default(), halves.next().unwrap_or_default())
-        };
-        let fields: Vec<(String, String)> = encoded.split(|byte| *byte == b'&').take(FIELDS_MAX).map(field).collect();
+        let fields: Vec<(String, String)> = form_urlencoded::parse(encoded).into_owned().take(FIELDS_MAX).collect();
         let is_replaced = |(_, value): &(String, String)| value.contains(char::REPLACEMENT_CHARACTER);
-        let has_replacements: bool =
-            fields.iter().any(is_replaced) && std::str::from_utf8(&percent_decoded(encoded).0).is_err();
+        let has_replacements: bool = fields.iter().any(is_replaced) && percent_decode(encoded).decode_utf8().is_err();
         Fields { fields, has_replacements }
     }
 
@@ -46,9 +41,4 @@ impl Fields {
     pub fn all(&self, name: &str) -> Vec<&str> {
         self.fields.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str()).collect()
     }
-}
-
-fn decode(encoded: &[u8]) -> String {
-    let spaced = Vec::from_iter(encoded.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }));
-    String::from_utf8_lossy(&percent_decoded(&spaced).0).into_owned()
 }

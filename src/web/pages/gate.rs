@@ -10,6 +10,7 @@
 
 use super::token::random_text;
 use crate::base::access_key::AccessKey;
+use crate::base::address;
 use crate::web::server::auth::{self, BearerToken};
 use crate::web::server::origins::WebOrigin;
 use hyper::http::{HeaderMap, header};
@@ -46,7 +47,7 @@ struct LoginCode {
 impl Gate {
     pub(super) fn new(token: BearerToken, mut hosts: Vec<String>, public_url: Option<WebOrigin>) -> Self {
         let public_host = public_url.as_ref().and_then(|url| url.as_str().split_once("://"));
-        hosts.extend(public_host.map(|(_, host)| auth::without_port(host).to_owned()));
+        hosts.extend(public_host.map(|(_, host)| address::host(host).to_owned()));
         Gate { token, hosts, public_url, codes: Mutex::default() }
     }
 
@@ -163,6 +164,6 @@ pub(super) fn cookies(headers: &HeaderMap, now: u64) -> Vec<Cookie> {
 /// All ports of a host share their cookies, so the name contains the port. The port is taken from the request, because
 /// a tunnel or a container may change the port.
 fn cookie_name(headers: &HeaderMap) -> String {
-    let port = auth::host(headers).rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    let port = address::split(auth::host(headers)).1.and_then(|port| port.parse::<u16>().ok());
     format!("nodewright-{}", port.unwrap_or(80))
 }

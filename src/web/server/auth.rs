@@ -230,15 +230,7 @@ pub(crate) fn host(headers: &HeaderMap) -> &str {
 
 /// Returns the header `Host` without port and brackets.
 pub(crate) fn host_name(headers: &HeaderMap) -> &str {
-    without_port(host(headers))
-}
-
-/// Returns `host:port` without port and brackets.
-pub(crate) fn without_port(host: &str) -> &str {
-    match host.strip_prefix('[') {
-        Some(rest) => rest.split(']').next().unwrap_or_default(),
-        None => host.rsplit_once(':').map_or(host, |(name, _)| name),
-    }
+    crate::base::address::host(host(headers))
 }
 
 #[cfg(test)]

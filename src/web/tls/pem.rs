@@ -15,9 +15,10 @@ pub(super) struct PemFile {
 impl PemFile {
     pub(super) fn read(path: &Path) -> Result<Self, TlsError> {
         let content = std::fs::read(path).map_err(|error| TlsError::File { path: path.into(), error })?;
-        // A file that is no text stays as it is: the parser says what it lacks.
-        let content = crate::base::text::decode(content.clone()).map_or(content, String::into_bytes);
-        Ok(PemFile { path: path.into(), content })
+        let problem = |error| format!("is no PEM text ({error}); convert a DER or PKCS #12 file with openssl");
+        let text = crate::base::text::decode(content)
+            .map_err(|error| TlsError::Content { path: path.into(), problem: problem(error) })?;
+        Ok(PemFile { path: path.into(), content: text.into_bytes() })
     }
 
     pub(super) fn path(&self) -> &Path {

@@ -54,7 +54,8 @@ fn text_from_windows_reads_as_clean_text() {
         ("gzip < old.csv | docs import c -", 1, "zcat"),
         ("echo Not Found | docs import c -", 1, "must be JSON or a table"),
         ("HOME=$PWD/home nodewright docs create c --dir=~/a && ls home/a", 0, "replicated_log"),
-        ("mv home ./~; HOME=$PWD/home nodewright docs list --dir=~/a", 0, "0 documents"),
+        ("mv home ./~; HOME=$PWD/home nodewright docs list --dir=./~/a", 0, "0 documents"),
+        ("HOME=$PWD/home nodewright docs create d --dir=~/a && ls home/a", 0, "replicated_log"),
         (
             r#"printf 'name = "a"\nlisten = 127.0.0.1' > bad.toml; nodewright plan --config bad.toml 2> said; ! grep missing said && cat said"#,
             0,

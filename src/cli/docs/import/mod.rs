@@ -1,6 +1,5 @@
 //! Imports documents from a JSON file, also from the files of `mongoexport`, or from a table.
 
-mod code_page;
 mod digits;
 mod extended_json;
 mod reader;
@@ -22,6 +21,7 @@ use super::target::{StoreArgs, StoreTarget, ensure_collection};
 use super::transfer::progress;
 use super::{key, status_after_part, status_of};
 use crate::base::error::Effect;
+use crate::base::text::Decoder;
 use crate::cli::input_file::InputFile;
 use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
@@ -30,8 +30,7 @@ use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
 use crate::service::documents::http::Problem;
 use crate::service::documents::http::client::{HttpClient, new_key};
 use crate::service::documents::{check_name, next_batch_key};
-use code_page::Decoding;
-use encoding_rs::Encoding;
+use encoding_rs::{Encoding, UTF_8};
 use indicatif::ProgressBar;
 use reader::{DocumentReader, Position, ReadDocument};
 use replacements::{Pending, Replacements, SeenIds};
@@ -42,6 +41,14 @@ use table::{Table, TableArgs, TableReader};
 
 /// Number of bytes at the start of a file that may decide its format.
 const HEAD_BYTES: usize = 4096;
+/// The magic numbers of binary files that people mistake for text, each with what to do instead.
+const BINARY_FORMATS: [(&[u8], &str); 5] = [
+    (b"PK\x03\x04", "this is a workbook (xlsx, ods) or a ZIP archive: save it as CSV, or unpack it"),
+    (b"\xd0\xcf\x11\xe0", "this is a workbook (xls): save it as CSV"),
+    (b"\x1f\x8b", "this is compressed: pipe it through zcat"),
+    (b"\x28\xb5\x2f\xfd", "this is compressed: pipe it through zstdcat"),
+    (b"\xfd7zXZ", "this is compressed: pipe it through xzcat"),
+];
 
 /// Import documents from NDJSON, a JSON array, a file of mongoexport, CSV or TSV
 #[derive(clap::Args)]
@@ -99,7 +106,7 @@ pub(super) struct ImportArgs {
     #[arg(long)]
     format: Option<Format>,
     /// Encoding of an input that is not Unicode, such as windows-1252 or shift_jis
-    #[arg(long, value_name = "NAME", value_parser = code_page::named)]
+    #[arg(long, value_name = "NAME", value_parser = encoding_named)]
     encoding: Option<&'static Encoding>,
     #[command(flatten)]
     at: StoreArgs,
@@ -107,13 +114,29 @@ pub(super) struct ImportArgs {
     table: TableArgs,
 }
 
+fn encoding_named(name: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or("known are the names of the web, such as windows-1252, windows-1250, macintosh, shift_jis and gbk")
+}
+
+/// Returns `input` as UTF-8. `named` is the value of `--encoding`; a byte order mark overrides it.
+fn decoded<R: Read>(input: R, named: Option<&'static Encoding>) -> Decoder<R> {
+    let advice = match named {
+        Some(_) => "correct --encoding",
+        None => {
+            "save the file as UTF-8 (in Excel, \"CSV UTF-8\"), or name its encoding. Excel writes --encoding windows-1252 in \
+             Western Europe and America, windows-1250 in Central Europe, and windows-1251 for Cyrillic"
+        }
+    };
+    Decoder::with_encoding(input, named.unwrap_or(UTF_8), advice)
+}
+
 pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), CliError> {
     let input = InputFile::open(&args.file)?;
     // Ctrl-C waits for the running batch. Otherwise, nobody would know where to continue.
     let stops = stop_requests(false)?;
     let bar = progress(input.length(), "import", args.at.json);
-    let decoding = Decoding::new(args.encoding);
-    let source = Source::open(input.until(&stops), args, &decoding, &bar).map_err(|BadInput { why, at }| {
+    let source = Source::open(input.until(&stops), args, &bar).map_err(|BadInput { why, at }| {
         let line = at.map(|at| format!("line {at}: ")).unwrap_or_default();
         let error = match stops.is_empty() {
             true => CliError::failed(format!("{}: {line}{why} (nothing was done)", args.file.display())),
@@ -133,7 +156,6 @@ pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), CliEr
         args,
         terminal,
         client: target.as_mut().map(|target| &mut target.client),
-        decoding,
         key: args.key,
         key_until: args.key_until,
         keys: NumberedKeys::new(new_key() as u64),
@@ -189,10 +211,12 @@ enum Source {
 
 impl Source {
     /// Finds the format, and checks the whole input unless it is a stream of JSON.
-    fn open(mut input: InputFile, args: &ImportArgs, decoding: &Decoding, bar: &ProgressBar) -> Result<Self, BadInput> {
+    fn open(mut input: InputFile, args: &ImportArgs, bar: &ProgressBar) -> Result<Self, BadInput> {
         let unreadable = |error: io::Error| error.to_string();
         let head = input.peek(HEAD_BYTES, |head| first_character(head).is_some()).map_err(unreadable)?;
-        code_page::check_is_text(head).map_err(String::from)?;
+        if let Some((_, why)) = BINARY_FORMATS.iter().find(|(magic, _)| head.starts_with(magic)) {
+            return Err(String::from(*why).into());
+        }
         let (named, first) = (Format::of_ending(&args.file), first_character(head));
         let is_json = match (args.format, first) {
             (Some(format), _) => format == Format::Json,
@@ -202,7 +226,8 @@ impl Source {
         };
         // A bar with a length counts bytes. A bar without a length counts documents.
         let counted = |input: Box<dyn Read>| -> Box<dyn Read> {
-            if bar.length().is_some() { decoding.of(bar.wrap_read(input)) } else { decoding.of(input) }
+            let input: Box<dyn Read> = if bar.length().is_some() { Box::new(bar.wrap_read(input)) } else { input };
+            Box::new(decoded(input, args.encoding))
         };
         // An empty input has no documents in any format.
         if is_json && first.is_some() && args.table.is_used() {
@@ -210,14 +235,14 @@ impl Source {
             return Err(format!("the options for tables have no effect on JSON: {advice}").into());
         } else if is_json {
             if input.length().is_some() {
-                check_json(json_reader(decoding.of(&mut input), args), args.upsert)?;
+                check_json(json_reader(decoded(&mut input, args.encoding), args), args.upsert)?;
                 input.rewind().map_err(unreadable)?;
             }
             return Ok(Source::Json(json_reader(counted(Box::new(input)), args)));
         }
         let mut input = input.with_length().map_err(unreadable)?;
         let options = args.table.options(args.format, named, args.no_convert, args.id.clone());
-        let start = table::sample(decoding.of(&mut input)).map_err(unreadable)?;
+        let start = table::sample(decoded(&mut input, args.encoding)).map_err(unreadable)?;
         let layout = table::Layout::find(&start, &options)?;
         // Any text is a table of one column, also an error message that has come through a pipe.
         if layout.width() == 1 && args.format.or(named).is_none() && !args.table.is_used() && args.id.is_none() {
@@ -226,7 +251,7 @@ impl Source {
         }
         input.rewind().map_err(unreadable)?;
         let mut first_pass = (&mut input).take(u64::MAX);
-        let table = Table::survey(decoding.of(&mut first_pass), layout, options)?;
+        let table = Table::survey(decoded(&mut first_pass, args.encoding), layout, options)?;
         let left = u64::MAX - first_pass.limit();
         input.rewind().map_err(unreadable)?;
         let input = Box::new(Surveyed { input, left });
@@ -298,7 +323,7 @@ impl Read for Surveyed {
     }
 }
 
-/// Returns the first byte of a text that is no whitespace, in any encoding of Unicode.
+/// Returns the first byte of an undecoded text that is neither whitespace nor part of a byte order mark.
 fn first_character(head: &[u8]) -> Option<u8> {
     head.iter().copied().find(|byte| !byte.is_ascii_whitespace() && !b"\0\xef\xbb\xbf\xfe\xff".contains(byte))
 }
@@ -309,7 +334,6 @@ struct Import<'a> {
     terminal: &'a Terminal,
     /// See [`open`].
     client: Option<&'a mut HttpClient>,
-    decoding: Decoding,
     /// The key of the next batch, if that batch may be imported already.
     key: Option<IdempotencyKey>,
     key_until: Option<KeyUntil>,
@@ -397,12 +421,8 @@ impl Import<'_> {
         replaced
             .chain(self.conversions.lines())
             .chain(of_table)
-            .chain(self.notes())
+            .chain(self.type_notes.iter().cloned())
             .for_each(|line| self.terminal.line(&line));
-    }
-
-    fn notes(&self) -> impl Iterator<Item = String> {
-        self.type_notes.iter().cloned().chain(self.decoding.warning())
     }
 
     fn add(&mut self, read: ReadDocument) -> Result<(), CliError> {
@@ -492,7 +512,7 @@ impl Import<'_> {
     fn report(&self, next: Position) -> Value {
         let Conversions { converted, kept, .. } = &self.conversions;
         let mut report = json!({ "imported": self.done, "from": next.to_json(), "converted": converted, "kept": kept });
-        report["notes"] = self.conversions.notes().chain(self.notes()).collect();
+        report["notes"] = self.conversions.notes().chain(self.type_notes.iter().cloned()).collect();
         self.replacements.report(self.done as u64, &mut report);
         if self.args.dry_run {
             (report["imported"], report["from"]) = (json!(0), self.args.from.to_json());

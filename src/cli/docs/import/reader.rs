@@ -127,8 +127,6 @@ impl<R: Read> DocumentReader<R> {
                 b',' if self.in_array => {}
                 b']' if self.in_array => self.in_array = false,
                 b'{' => return self.document().map(Some),
-                // Files that were joined have the byte order marks of their parts.
-                0xef if self.skip_mark()? => continue,
                 _ => {
                     let found = byte.escape_ascii();
                     return Err(format!(
@@ -156,14 +154,6 @@ impl<R: Read> DocumentReader<R> {
             self.consume(1);
         }
         Ok(())
-    }
-
-    fn skip_mark(&mut self) -> Result<bool, String> {
-        const MARK: &[u8] = "\u{feff}".as_bytes();
-        while self.unread().len() < MARK.len() && self.fill()? {}
-        let is_mark = self.unread().starts_with(MARK);
-        self.consume(if is_mark { MARK.len() } else { 0 });
-        Ok(is_mark)
     }
 
     fn document(&mut self) -> Result<ReadDocument, String> {
@@ -296,7 +286,7 @@ mod tests {
     #[test]
     fn a_read_may_end_at_any_byte_and_an_import_may_continue_at_any_document() {
         let one = "{\"a\": [-1.5e+3, true, null, {}],\r\n \"b\": \"ä\\\"}]\\ud83d\\ude00\", \"c\": -0.1}";
-        for text in [format!("{one}\n\n\u{feff}{one}{one}"), format!(" [{one},{one},\n  {one}\n]\n")] {
+        for text in [format!("{one}\n\n{one}{one}"), format!(" [{one},{one},\n  {one}\n]\n")] {
             let documents = all(text.as_bytes(), Position::START).expect("valid");
             assert_eq!(documents.len(), 3);
             for cut in 0..text.len() {

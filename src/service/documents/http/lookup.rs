@@ -5,7 +5,6 @@ use super::request::PathParams;
 use super::rights::Caller;
 use super::routes::{self, HttpRoute, ROUTES};
 use super::state::AppState;
-use crate::base::words::percent_decoded;
 use crate::web::server::exchange::AfterClose;
 use crate::web::server::listener::Client;
 use crate::web::server::meter::Load;
@@ -61,8 +60,8 @@ fn refusal(method: &Method, path: &str) -> Response {
 fn params(route: &HttpRoute, path: &str) -> Result<PathParams, Problem> {
     let segments = route.path.split('/').zip(path.split('/'));
     let named = segments.filter_map(|(pattern, text)| Some((pattern.strip_prefix('{')?.strip_suffix('}')?, text)));
-    let decode = |(name, text): (&'static str, &str)| match String::from_utf8(percent_decoded(text.as_bytes()).0) {
-        Ok(value) => Ok((name, value)),
+    let decode = |(name, text): (&'static str, &str)| match percent_encoding::percent_decode_str(text).decode_utf8() {
+        Ok(value) => Ok((name, value.into_owned())),
         Err(_) => Err(Problem::bad("path", format!("the {name} in the path is not UTF-8"))),
     };
     named.map(decode).collect()

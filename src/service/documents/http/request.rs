@@ -62,17 +62,9 @@ impl HttpRequest {
 
     /// The body as compact JSON text. Documents, filters and patches check their own depth; the parser stops at 128 levels.
     pub(super) fn text(&self) -> Result<Vec<u8>, Problem> {
-        let text = match crate::base::text::is_plain(&self.body) {
-            true => compact_request(&self.body, COMPACT_BYTES_MAX),
-            false => {
-                let text = crate::base::text::decode(self.body.to_vec());
-                compact_request(
-                    text.map_err(|why| Problem::bad("json", format!("the body: {why}")))?.as_bytes(),
-                    COMPACT_BYTES_MAX,
-                )
-            }
-        };
-        text.map_err(|fault| match &fault {
+        let text = crate::base::text::decode_slice(&self.body)
+            .map_err(|why| Problem::bad("json", format!("the body: {why}")))?;
+        compact_request(text.as_bytes(), COMPACT_BYTES_MAX).map_err(|fault| match &fault {
             // Only the text tells: serde_json keeps its error codes private.
             JsonFault::Invalid(error, _) if error.to_string().starts_with("recursion limit") => deep(),
             JsonFault::TooLong(_) => too_large(

@@ -1,5 +1,6 @@
 //! Short forms of the nodes' names, for drawings and for the heads of columns.
 
+use crate::base::address;
 use std::collections::BTreeSet;
 
 const CHARACTERS_MAX: usize = 9;
@@ -9,7 +10,7 @@ const CHARACTERS_MAX: usize = 9;
 pub(super) fn of<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
     let names: Vec<&str> = names.map(String::as_str).collect();
     let fits = |text: &str| text.chars().count() <= CHARACTERS_MAX;
-    let host = |name: &str| name.rsplit_once(':').map_or(name, |(host, _)| host).to_owned();
+    let host = |name: &str| address::split(name).0.to_owned();
     let port = |name: &str| name[name.rfind(':').unwrap_or(0)..].to_owned();
     let end = |text: String| match fits(&text) {
         true => text,

@@ -2,7 +2,7 @@
 
 use super::cell::start;
 use super::options::Options;
-use super::rows::{Dialect, ENCODING_ADVICE, Rows};
+use super::rows::{Dialect, Rows};
 use super::sample::{Row, first_rows, fit, is_prose};
 use super::{delimiter, header};
 use crate::base::words::counted;
@@ -23,13 +23,6 @@ pub(in crate::cli::docs::import) struct Layout {
 
 impl Layout {
     pub(in crate::cli::docs::import) fn find(sample: &str, options: &Options) -> Result<Self, String> {
-        Layout::guess(sample, options).map_err(|why| match sample.contains(char::REPLACEMENT_CHARACTER) {
-            true => format!("the text is not UTF-8: {ENCODING_ADVICE}. Besides, {why}"),
-            false => why,
-        })
-    }
-
-    fn guess(sample: &str, options: &Options) -> Result<Self, String> {
         // Excel reads such a first line, so programs write one.
         let stated = sample.strip_prefix("sep=").map(str::as_bytes).and_then(|rest| match rest {
             [delimiter, b'\r' | b'\n', ..] if !b"\"\r\n".contains(delimiter) => Some(*delimiter),

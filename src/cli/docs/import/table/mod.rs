@@ -70,7 +70,6 @@ impl Table {
     /// Reads all rows, and decides the types.
     pub(super) fn survey(input: impl Read, layout: Layout, options: Options) -> Result<Self, String> {
         let (names, mut rows) = (names::numbered(&layout.names), Rows::new(input, layout.dialect));
-        // A wrong encoding must be reported before the names that it has damaged.
         if layout.has_header {
             rows.next()?;
         }
@@ -399,7 +398,7 @@ pub(in crate::cli::docs) fn read_plainly<R: Read>(
 /// Runs all steps on a table in memory. Returns the documents with their lines, and the report.
 #[cfg(any(test, feature = "lab"))]
 fn read_all(bytes: &[u8], options: Options) -> Result<(Vec<(u64, Document)>, String), String> {
-    let text = || crate::base::text::Decoder::new(bytes);
+    let text = || super::decoded(bytes, None);
     let layout = Layout::find(&sample(text()).map_err(|error| error.to_string())?, &options)?;
     let mut reader = TableReader::new(text(), Table::survey(text(), layout, options)?, 1);
     let documents = std::iter::from_fn(|| reader.next().transpose()).collect::<Result<_, _>>()?;
@@ -421,8 +420,7 @@ pub fn read_for_fuzzing(bytes: &[u8]) {
     if let Ok(text) = compact(bytes, usize::MAX) {
         assert_eq!(json::parse(bytes).ok().map(|value| value.to_string().into_bytes()), Some(text));
     }
-    let mut reader =
-        DocumentReader::new(crate::base::text::Decoder::new(bytes), Position { line: 1, column: 1 }, true, None);
+    let mut reader = DocumentReader::new(super::decoded(bytes, None), Position { line: 1, column: 1 }, true, None);
     while let Ok(Some(read)) = reader.next() {
         assert_eq!(read.document.value().to_string(), read.document.to_string(), "conversions keep the text compact");
     }

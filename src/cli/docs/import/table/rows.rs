@@ -47,10 +47,6 @@ pub(super) struct Seen {
     pub(super) lone_escape: Option<u64>,
 }
 
-/// The next step for a table that is not UTF-8.
-pub(super) const ENCODING_ADVICE: &str = "save the file as \"CSV UTF-8\", or name its encoding. Excel writes --encoding \
-    windows-1252 in Western Europe and America, windows-1250 in Central Europe, and windows-1251 for Cyrillic";
-
 /// The rows of a table. Spaces around a cell are dropped, unless they stand inside its quotes.
 pub(super) struct Rows<R> {
     reader: csv::Reader<CheckedText<R>>,
@@ -79,8 +75,7 @@ impl<R: Read> Rows<R> {
                         &self.cells,
                     )));
                 }
-                Err(error) if error.is_io_error() => return Err(error.to_string()),
-                Err(_) => return Err(format!("line {} is not UTF-8: {ENCODING_ADVICE}", self.next_line() - 1)),
+                Err(error) => return Err(error.to_string()),
             }
         }
     }
@@ -210,7 +205,10 @@ impl Check {
         let is_quote = Some(byte) == quote;
         self.row_has_backslash_quote |= std::mem::replace(&mut self.previous, byte) == b'\\' && is_quote;
         match self.place {
-            _ if byte == 0 => return Err(format!("line {} has a zero byte: this is no text", self.line)),
+            _ if byte == 0 => {
+                let advice = "for UTF-16 without a byte order mark, add --encoding utf-16le";
+                return Err(format!("line {} has a zero byte: this is no text; {advice}", self.line));
+            }
             Place::CellStart | Place::Bare | Place::Quoted if Some(byte) == escape => self.is_after_escape = true,
             Place::Quoted if is_quote => return Ok(Place::AfterQuote),
             Place::Quoted => self.add_text(byte),

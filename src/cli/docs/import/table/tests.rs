@@ -181,6 +181,7 @@ fn a_mistake_is_refused_with_its_line_and_its_fix() {
         (b"a\tb\n1\t\"Al\" Y\n", "", "--no-quotes"),
         (b"a,b\n1,2\n1,2\n1,2,3\n", "", "line 4 has more cells"),
         (b"a,b\n1,K\xf6ln\n", "", "line 2 is not UTF-8"),
+        (b"a\0,\0b\0\n\0", "", "--encoding utf-16le"),
         (b"size,1,2\n5,x,y\n", "", "--no-header"),
         (b"item,town\nsaw,Graz,x,y\nnail,Linz,z,w\n", "", "--header-line 1 or --header-line 2"),
         (b"Stock\n\nitem,town,,\nsaw,Graz,x,y\nnail,Linz,z,w\n", "", "--header-line 3 or --header-line 4"),
