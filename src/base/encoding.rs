@@ -8,7 +8,7 @@
 //! | `trial` `unsteady` | the sender decodes each value, and compares; parts that cannot be compared |
 //! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
 //! | `defaults` | for the writer: defaults that depend on other fields |
-//! | `names` `edits` `fallback` | for the reader: which texts are names; trials with edited bytes; fallback or migration |
+//! | `names` `edits` | for the reader: which texts are names; trials with edited bytes |
 //! | `partners` `census` | for the reader: which element of a list has become which; a second search that needs no pairs |
 //! | `ignored` | for the reader: the values that its decoder skips |
 //! | `changes` `doubts` | for the reader: each change that has passed; its warning |
@@ -27,7 +27,6 @@ mod doubts;
 #[cfg(feature = "replicated_log")]
 mod earlier;
 mod edits;
-mod fallback;
 mod hash;
 mod ignored;
 mod json;
@@ -194,16 +193,16 @@ pub(crate) fn to_whole<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec
 /// # Errors
 /// The bytes are no value of the type `T`, or have a field or a variant that `T` does not read, not even by an `alias`.
 /// An unknown field passes if it is none, false, zero or without elements, unless [`encode_whole`] has found that this
-/// is not its default. It is also an error if `T` puts a fallback in place of a value from [`encode_whole`], as with
-/// `skip_deserializing` or a lenient `deserialize_with`. Any other change by `T` counts as its migration. The log gets one
-/// warning for each type and field whose stored content does not come back.
+/// is not its default.
 ///
-/// Code that ignores what it cannot decode, such as unknown bit flags, is a fallback. Some migrations look like one, so
-/// an actor must do them in a handler: to reset a number, to limit it to less than 32, to keep the last elements of a
-/// list, or to drop elements that hold a `Value` or an enum with `other`.
+/// In a value from [`encode_whole`], a part also counts as unread if `T` empties or drops it, and would accept any data in
+/// its place. Examples are `skip_deserializing`, and a `deserialize_with` that ignores decoding errors. For the same reason,
+/// `T` cannot keep only the last elements of a list, or drop elements that hold a `Value` or an enum with `other`.
 ///
-/// A removed field also gets the warning that its content does not come back. The order in a list is not compared, nor
-/// is a part that is written differently each time, as with a fresh nonce.
+/// Any other change by `T` counts as its migration, also if it maps an unknown code to a default, clears unknown bit flags,
+/// or rounds an `f64` to an `f32`. The log gets one warning for each type and field whose stored content does not come
+/// back, also for a removed field. The order in a list is not compared, nor is a part that is written differently each time,
+/// as with a fresh nonce.
 pub fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     from_whole(bytes).map_err(EncodingError::Decode)
 }

@@ -13,7 +13,6 @@ pub(super) const TEXT: u8 = 0x60;
 pub(super) const LIST: u8 = 0x80;
 pub(super) const MAP: u8 = 0xa0;
 pub(super) const TAG: u8 = 0xc0;
-pub(super) const SIMPLE: u8 = 0xe0;
 pub(super) const FALSE: u8 = 0xf4;
 pub(super) const NULL: u8 = 0xf6;
 /// Stands for the length of an item that [`END`] closes.
@@ -186,13 +185,8 @@ impl<'a> Item<'a> {
         &self.all[self.range()]
     }
 
-    pub(super) fn integer(self) -> Option<i128> {
-        let number = i128::from(self.head.number?);
-        match self.major() {
-            POSITIVE => Some(number),
-            NEGATIVE => Some(!number),
-            _ => None,
-        }
+    pub(super) fn is_integer(self) -> bool {
+        matches!(self.major(), POSITIVE | NEGATIVE) && self.head.number.is_some()
     }
 
     pub(super) fn text(self) -> Option<&'a str> {

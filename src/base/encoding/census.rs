@@ -6,7 +6,6 @@
 
 use super::cbor::{Item, LIST, MAP, TAG, TEXT, is_empty, with_entries};
 use super::edits::{Edit, NO_NAME, NONSENSE, Path, TUPLE_MAX, Trials};
-use super::fallback::is_open_enum;
 use super::hash::join;
 use super::ignored::SkippedValues;
 use super::names::Names;
@@ -132,7 +131,7 @@ impl Census<'_> {
     /// Fails for a variant that `#[serde(other)]` has taken.
     fn visit_text(&mut self, text: Item<'_>, site: u64) -> Result<(), String> {
         let path = Path::default().then(site);
-        if is_open_enum(&mut self.trials, path, text)?
+        if self.trials.is_open_enum(path, text)?
             && !self.trials.replace(path, Edit::Name(text.hash()), text, NO_NAME)?.is_noticed()
         {
             return Err(format!("this program does not know the variant `{}`", text.shown()));

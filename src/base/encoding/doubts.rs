@@ -220,9 +220,40 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_not_parsed_is_refused_unless_it_may_have_expired() {
+    fn a_default_for_an_unknown_value_and_lost_precision_are_named() {
         reader!(Currency, Option<String>, |it| it.filter(|name| name == "EUR"));
-        assert!(decode_whole::<Currency>(&encode_whole(&Stored { value: Some("CHF".to_string()) }).unwrap()).is_err());
-        assert_eq!(reported::<Currency>(Some("until 2026-01-01".to_string())), ["the field `value`"]);
+        reader!(Plan, String, |it| if it == "gold" { it } else { "other".into() });
+        reader!(Code, i64, |it| if it < 3 { it } else { 0 });
+        reader!(Flags, u32, |it| it & 3);
+        reader!(Keys, std::collections::BTreeMap<u8, u8>, |it| it.into_values().map(|sum| (0, sum)).collect());
+        #[derive(Serialize, Deserialize)]
+        #[serde(untagged)]
+        enum Amount {
+            Float(f64),
+        }
+        let all = [
+            reported::<Currency>(Some("CHF".to_string())),
+            reported::<Plan>("platinum".to_string()),
+            reported::<Code>(201),
+            reported::<Flags>(0x10_0001),
+            reported::<Keys>(std::collections::BTreeMap::from([(7_u8, 1_u8)])),
+            reported::<Stored<f32>>(0.1_f64),
+            reported::<Stored<Amount>>((1_u64 << 53) + 1),
+            reported::<Stored<serde_json::Value>>(f64::INFINITY),
+        ];
+        assert_eq!(all, [["the field `value`"]; 8]);
+    }
+
+    #[test]
+    fn unknown_flags_are_named_although_their_field_is_no_longer_written() {
+        fn known<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u8>, D::Error> {
+            u8::deserialize(from).map(|bits| Some(bits & 7).filter(|bits| *bits != 0))
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Flags {
+            #[serde(deserialize_with = "known", skip_serializing_if = "Option::is_none")]
+            value: Option<u8>,
+        }
+        assert_eq!(reported::<Flags>(8), ["the field `value`"]);
     }
 }

@@ -1,17 +1,20 @@
 //! Gives a type edited bytes, to see which parts of a value it reads.
 
 use super::cbor::{Item, with_entries};
-use super::described::{from_described, to_described};
-use super::hash::join;
+use super::described::from_described;
 use super::trial::{Probe, probe};
 use super::unsteady::{SteadyProbe, steady_probe};
 use serde::{Serialize, de::DeserializeOwned};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// A text that names no field and no variant, and that text in three lists.
 pub(super) const NO_NAME: &[u8] = b"\x63\0?\0";
 pub(super) const NONSENSE: &[u8] = b"\x81\x81\x81\x63\0?\0";
 pub(super) const OTHER_NAME: &[u8] = b"\x64\0?!\0";
+/// A name that is no UTF-8, as a tag and as a variant. No `String` takes these.
+const ODD_NAMES: [&[u8]; 2] = [b"\x41\xff", b"\xa1\x41\xff"];
+/// A text as bytes, and behind a CBOR tag. A `String` takes the first from serde's buffer, and the second without it.
+const ODD_TEXTS: [&[u8]; 2] = [b"\x41?", b"\xc6\x61?"];
 /// Each trial decodes the whole value. A type needs about two for each field that it has renamed.
 pub(super) const TRIALS_MAX: usize = 1024;
 /// Further trials, which only refine a result, end when they have decoded so many bytes; their number stays in this range.
@@ -43,26 +46,15 @@ impl Path {
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Edit {
     Nonsense,
-    /// Another text, or the number with this rank among the trials.
-    Other(u8),
+    /// An unknown text as the key of a collection.
+    UnknownKey,
     /// An unusual encoding of a name, by its number. Enums and strings accept different encodings.
     Odd(u8),
-    /// Zero, and the set of bits with this rank among the trials.
-    Bits(u8),
-    /// The number without this bit.
-    Without(u8),
-    /// No flags, and all low ones, to see whether the field is written then.
-    Rewritten,
     OneMore,
     NoList,
     Emptied,
     TwoNames,
     TwoKeys,
-    Rounded,
-    /// The two floats next to the middle between two `f32`; and one of them beside its `f32`. Each exponent has
-    /// its own trials, because a conversion may be exact only for small numbers.
-    Midway(u8),
-    Halfway(u8),
     /// The entry whose key has this hash is left out.
     Removed(u64),
     /// An entry with this key is added.
@@ -96,33 +88,18 @@ pub(super) struct Trials<'a> {
     probe: Probe,
     steady_probe: SteadyProbe,
     rejection: fn(&[u8]) -> Option<String>,
-    rewrite: fn(&[u8]) -> Option<Vec<u8>>,
     /// The last probe of `bytes`.
     unedited: Option<u64>,
     outcomes: BTreeMap<(Path, Edit), Outcome>,
-    /// See [`Trials::place_of`].
-    results: BTreeSet<Path>,
     /// See [`Trials::reader_of`].
     readers: BTreeMap<(Path, u64), Option<String>>,
 }
 
 impl<'a> Trials<'a> {
     pub(super) fn new<T: Serialize + DeserializeOwned>(bytes: &'a [u8]) -> Self {
-        let (unedited, outcomes, results, readers) = Default::default();
+        let (unedited, outcomes, readers) = Default::default();
         let rejection = |edited: &[u8]| std::panic::catch_unwind(|| from_described::<T>(edited).err()).ok()?;
-        let rewrite =
-            |edited: &[u8]| std::panic::catch_unwind(|| to_described(&from_described::<T>(edited).ok()?).ok()).ok()?;
-        Trials {
-            bytes,
-            probe: probe::<T>,
-            steady_probe: steady_probe::<T>,
-            rejection,
-            rewrite,
-            unedited,
-            outcomes,
-            results,
-            readers,
-        }
+        Trials { bytes, probe: probe::<T>, steady_probe: steady_probe::<T>, rejection, unedited, outcomes, readers }
     }
 
     pub(super) fn has_spare(&self) -> bool {
@@ -203,30 +180,22 @@ impl<'a> Trials<'a> {
         Ok(outcome? == Outcome::Other)
     }
 
-    /// Returns the place for the parts at `path` that come back as `result`. One type can both convert and fall back.
-    pub(super) fn place_of(&mut self, path: Path, result: Item<'_>) -> Path {
-        let own = path.then(join(result.hash(), path.index as u64));
-        self.results.extend(self.has_spare().then_some(own));
-        if self.results.contains(&own) { own } else { path }
-    }
-
     /// Tries `new` in place of `old`.
     pub(super) fn replace(&mut self, path: Path, edit: Edit, old: Item<'_>, new: &[u8]) -> Result<Outcome, String> {
         self.run(path, edit, |bytes| replaced(bytes, old, new))
     }
 
-    /// Returns whether the type writes the field `key` if it has no flags, or all low ones.
-    pub(super) fn writes_again(&mut self, path: Path, map: Item<'_>, [key, value]: [Item<'_>; 2]) -> bool {
-        let outcome = self.once(path, Edit::Rewritten, |trials| {
-            let reader = trials.reader_of(path, map, [key, value]);
-            let is_name = |it: &Item<'_>| it.text() == key.text() || it.text() == reader.as_deref();
-            let count = |bytes: &[u8]| Some(Item::root(&(trials.rewrite)(bytes)?)?.texts().filter(is_name).count());
-            let before = count(trials.bytes);
-            let is_more =
-                [&b"\x18\x7f"[..], b"\0"].iter().any(|new| count(&replaced(trials.bytes, value, new)) > before);
-            if is_more { Outcome::Other } else { Outcome::Same }
-        });
-        outcome != Ok(Outcome::Same)
+    /// Returns whether the text `sent` is the variant of an enum with `#[serde(other)]`.
+    pub(super) fn is_open_enum(&mut self, path: Path, sent: Item<'_>) -> Result<bool, String> {
+        if self.compare(path, Edit::TwoNames, sent, [NO_NAME, OTHER_NAME])? != Outcome::SameWhereSteady {
+            return Ok(false);
+        }
+        let mut takes = |edit, new| Ok::<_, String>(self.replace(path, edit, sent, new)? != Outcome::Rejected);
+        // A migration may read a text and then discard it.
+        let is_enum = takes(Edit::Odd(0), ODD_NAMES[0])?
+            || takes(Edit::Odd(1), ODD_NAMES[1])?
+            || !takes(Edit::Odd(2), ODD_TEXTS[0])? && !takes(Edit::Odd(3), ODD_TEXTS[1])?;
+        Ok(is_enum && !takes(Edit::Nonsense, NONSENSE)?)
     }
 
     fn run(&mut self, path: Path, edit: Edit, of: impl Fn(&[u8]) -> Vec<u8>) -> Result<Outcome, String> {

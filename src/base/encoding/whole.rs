@@ -5,16 +5,16 @@
 //! because serde reads everything into a buffer for `flatten`, `tag` and `untagged`.
 //!
 //! A part may also come back as another value. Without a [`seal`], the writer's own type may have done that, and the
-//! value must still open. With a seal, further trials tell a migration from a [fallback](super::fallback).
+//! value must still open. With a seal, a part that comes back empty gets the same trial. Any other change is the work of
+//! the user's code, and is only logged.
 
 use super::any_value::{AnyValue, walk_any};
-use super::cbor::{END, Item, LIST, MAP, NO_LENGTH, SIMPLE, TAG, TEXT, is_empty, is_sealed, seal};
+use super::cbor::{END, Item, LIST, MAP, NO_LENGTH, TAG, TEXT, is_empty, is_sealed, seal};
 use super::census::check_names;
 use super::changes::changed_fields;
 use super::described::{DescribedWriter, from_described, to_described};
 use super::doubts;
 use super::edits::{Edit, NO_NAME, NONSENSE, OTHER_NAME, Outcome, Path, TRIALS_MAX, Trials};
-use super::fallback::{self, float};
 use super::hash::join;
 use super::ignored::{SkippedValues, skipped_values};
 use super::names::Names;
@@ -89,9 +89,6 @@ struct Search<'a> {
 impl Search<'_> {
     /// `kept` is what the type has probably made of `sent`. In a set or under a changed key, it may be wrong or unknown.
     fn compare(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
-        if let Some(change) = kept.filter(|_| self.is_sealed).and_then(|kept| fallback::coarsens(sent, kept)) {
-            return Err(format!("this program would {change}"));
-        }
         if let Some(kept) = kept.filter(|_| self.is_sealed) {
             self.check_empty_variant(sent, kept, path)?;
         }
@@ -102,16 +99,8 @@ impl Search<'_> {
             (TEXT, kept) if !self.names.is_kept(sent.hash()) => {
                 // Either an alias, or `#[serde(other)]`.
                 let is_variant = kept.is_some_and(|kept| self.names.has(kept))
-                    || self.is_sealed && fallback::is_open_enum(&mut self.trials, path, sent)?;
+                    || self.is_sealed && self.trials.is_open_enum(path, sent)?;
                 if is_variant { self.must_read("variant", sent, path, sent, NO_NAME) } else { Ok(()) }
-            }
-            (SIMPLE, kept) => {
-                let is_rounded = match float(sent).zip(kept.and_then(float)) {
-                    Some((old, new)) if old == new => false,
-                    Some((old, new)) if f64::from(old as f32) == new => true,
-                    _ => self.is_sealed && fallback::rounds(&mut self.trials, path, sent)?,
-                };
-                if is_rounded { Err("this program would round an `f64` to an `f32`".into()) } else { Ok(()) }
             }
             _ => Ok(()),
         }
@@ -218,9 +207,6 @@ impl Search<'_> {
                         // Two types can share a path. A field that has found its new name says nothing about the other.
                         let likeness = partner.map_or(0, |it| 1 + u64::from(it.hash() == value.hash()));
                         self.must_read("field", key, path.at(likeness as usize), value, NONSENSE)?;
-                        if self.is_sealed && kept.is_some() && partner.is_none() {
-                            self.check_unwritten(map, (key, value), path.then(key.hash()))?;
-                        }
                     }
                     is_name = true;
                 } else if kept.is_some() && !self.names.is_kept(key.hash()) {
@@ -243,16 +229,6 @@ impl Search<'_> {
             }
         }
         replaced
-    }
-
-    /// Looks at a field that the type reads and does not write. It is removed, has its default, or is a fallback.
-    fn check_unwritten(&mut self, map: Item<'_>, (key, value): Entry<'_>, path: Path) -> Result<(), String> {
-        // A migration may have moved some bits to another field. It never writes the old one.
-        if fallback::drops_flags(&mut self.trials, path, value, 0)? && self.trials.writes_again(path, map, [key, value])
-        {
-            return Err(format!("this program would drop bits of the field `{}`, which it does not read", key.shown()));
-        }
-        Ok(())
     }
 
     /// Returns what has become of an entry whose key is gone: the value of one of the `new` entries, or nothing.
@@ -323,7 +299,7 @@ impl Search<'_> {
         // each key is the better proof while trials are left.
         if !are_variants
             && !self.trials.has_spare()
-            && self.trials.replace(path.then(0), Edit::Other(0), key, NO_NAME)? == Outcome::Rejected
+            && self.trials.replace(path.then(0), Edit::UnknownKey, key, NO_NAME)? == Outcome::Rejected
         {
             return Ok(());
         }
@@ -335,16 +311,22 @@ impl Search<'_> {
         let is_skipped = self.is_sealed
             && other.is_none()
             && self.trials.replace(path.at(1), Edit::Nonsense, value, NONSENSE)? == Outcome::Same;
-        if is_skipped || key.integer().is_some() && self.replaces(key, other, path.then(0))? {
+        if is_skipped || key.is_integer() && self.replaces(key, other, path.then(0))? {
             return Err("this program would leave out an entry of a map that it does not read".into());
         }
         Ok(())
     }
 
-    /// Returns whether the type has put a fallback in place of `sent`. Other changes are the type's own migration.
+    /// Returns whether the type has put an empty value in place of `sent` without reading it, as `skip_deserializing` does.
     fn replaces(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<bool, String> {
-        let Some(kept) = kept.filter(|kept| self.is_sealed && kept.hash() != sent.hash()) else { return Ok(false) };
-        fallback::is_fallback(&mut self.trials, path, (sent, kept), self.names.is_kept(sent.hash()))
+        // A part that comes back filled may be one that is only written, such as a time stamp or a nonce. That also differs
+        // under the writer's own type.
+        let is_emptied = kept.is_some_and(|kept| is_empty(kept.bytes()) && kept.hash() != sent.hash());
+        if !self.is_sealed || !is_emptied {
+            return Ok(false);
+        }
+        let outcome = self.trials.replace(path, Edit::Nonsense, sent, NONSENSE)?;
+        Ok(matches!(outcome, Outcome::Same | Outcome::SameWhereSteady))
     }
 
     fn one_more_element(&mut self, list: Item<'_>, path: Path) -> Result<Outcome, String> {

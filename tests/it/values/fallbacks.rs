@@ -1,4 +1,5 @@
-//! A reader's fallback is refused wherever it hides. A migration passes, and a type opens its own values.
+//! A field or a variant that the reader does not read is refused wherever it hides. Any other change is a migration, and a
+//! type opens its own values.
 
 use super::values;
 use super::versions::{Cards, or_default, read_as, refuses};
@@ -51,7 +52,6 @@ fn an_unknown_variant_is_found_in_compound_keys_and_in_shuffled_elements() {
     assert!(read_as::<BTreeMap<(String, Old), u8>>(&keyed([New::Reader, New::Unknown])).is_ok());
     refuses::<BTreeMap<Full<Old>, u8>>(BTreeMap::from([(Full { plan: New::Admin }, 5)]), "Admin");
     refuses::<BTreeMap<Full<u8>, Old>>(BTreeMap::from([(Longer { plan: 1, added: 0 }, New::Admin)]), "Admin");
-    refuses::<BTreeMap<Full<u8>, f32>>(BTreeMap::from([(Longer { plan: 1, added: 0 }, 0.1f64)]), "f64");
     // Each hash set has another order.
     for _ in 0..40 {
         refuses::<HashSet<Full<Option<Old>>>>(
@@ -66,7 +66,7 @@ fn an_unknown_variant_is_found_in_compound_keys_and_in_shuffled_elements() {
 }
 
 #[test]
-fn a_fallback_is_found_for_any_code_and_beside_a_random_default() {
+fn an_unread_part_is_found_beside_a_random_default_and_an_unknown_code_is_migrated() {
     fn known_code<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
         i64::deserialize(from).map(|code| if [200, 202].contains(&code) { code } else { 0 })
     }
@@ -82,9 +82,9 @@ fn a_fallback_is_found_for_any_code_and_beside_a_random_default() {
         struct Root(#[serde(deserialize_with = "or_default")] Option<u8>);
     }
     for plan in [201, -1, 70_000] {
-        refuses::<Full<Code>>(Full { plan }, "plan");
+        assert_eq!(read_as(&Full { plan }), Ok(Full { plan: Code(0) }));
     }
-    is_refused::<BTreeMap<Code, u8>>(BTreeMap::from([(200, 1), (201, 2)]), "an entry");
+    assert_eq!(read_as(&BTreeMap::from([(200, 1), (201, 2)])), Ok(BTreeMap::from([(Code(200), 1), (Code(0), 2)])));
     is_refused::<Filter>(BTreeMap::from([(1, 1), (2, 300)]), "an entry");
     refuses::<Unread>(Full { plan: 500 }, "plan");
     is_refused::<Root>(New::Admin, "replace the value");
@@ -96,9 +96,7 @@ fn a_number_keeps_its_value_in_the_buffer_of_serde() {
         #[serde(untagged)]
         enum Float { Number(f64), Text(String) }
     }
-    is_refused::<Full<Float>>(Full { plan: (1u64 << 53) + 1 }, "round an integer");
     assert_eq!(read_as(&Full { plan: 1u64 << 53 }), Ok(Full { plan: Float::Number(2f64.powi(53)) }));
-    is_refused::<Full<serde_json::Value>>(Full { plan: f64::INFINITY }, "null");
 }
 
 #[test]
@@ -170,7 +168,7 @@ fn versions_limits_units_and_keys_can_be_migrated() {
 }
 
 #[test]
-fn unknown_flags_are_refused_and_rounding_is_a_migration() {
+fn clearing_flags_and_rounding_are_migrations() {
     fn known<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
         u32::deserialize(from).map(|flags| flags & 3)
     }
@@ -183,7 +181,7 @@ fn unknown_flags_are_refused_and_rounding_is_a_migration() {
         struct Blocks { #[serde(deserialize_with = "blocks")] plan: u32 }
     }
     for plan in [4, 5, 10, 0x10_0001, 3 << 20] {
-        refuses::<Flags>(Full { plan }, "plan");
+        assert_eq!(read_as(&Full { plan }), Ok(Flags { plan: plan & 3 }));
     }
     for _ in 0..20 {
         let set = HashSet::<_>::from_iter((0..40).map(|id| (id, Flags { plan: id % 4 })));
@@ -219,7 +217,7 @@ fn the_order_of_a_hash_set_neither_hides_a_field_nor_looks_like_a_fallback() {
         let before = read_as::<HashSet<Before>>(&set(false, 255)).unwrap();
         assert_eq!(read_as(&before), Ok(set(false, 255)));
         refuses::<HashSet<Before>>(set(true, 255), "locked");
-        assert!(read_as::<HashSet<Before>>(&set(false, 7)).is_err());
+        assert_eq!(read_as(&set(false, 7)), Ok(before));
         let pair = [After::User { id: 1, locked: true }, After::Group { id: 2, locked: true }];
         refuses::<HashSet<Before>>(HashSet::from(pair), "locked");
     }
@@ -248,16 +246,17 @@ fn a_name_that_one_part_reads_does_not_pass_in_another() {
 }
 
 #[test]
-fn a_converted_element_does_not_hide_the_fallback_of_another() {
+fn a_converted_element_does_not_hide_an_unread_one() {
     fn currency<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-        String::deserialize(from).map(|code| if code.eq_ignore_ascii_case("eur") { "EUR" } else { "XXX" }.into())
+        or_default(from).map(|code: String| code.to_uppercase())
     }
     values! {
         struct Known { #[serde(deserialize_with = "currency")] plan: String }
     }
-    let list = |codes: [&str; 2]| codes.map(|code| Full { plan: code.to_string() }).to_vec();
-    assert!(read_as::<Vec<Known>>(&list(["eur", "Eur"])).is_ok());
-    [["eur", "CHF"], ["CHF", "eur"]].into_iter().for_each(|codes| refuses::<Vec<Known>>(list(codes), "plan"));
+    let list = |codes: [serde_json::Value; 2]| codes.map(|plan| Full { plan }).to_vec();
+    assert!(read_as::<Vec<Known>>(&list(["eur".into(), "Eur".into()])).is_ok());
+    refuses::<Vec<Known>>(list(["eur".into(), 978.into()]), "plan");
+    refuses::<Vec<Known>>(list([978.into(), "eur".into()]), "plan");
 }
 
 #[test]
