@@ -4,7 +4,7 @@ use super::{files, refused};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::service::stego::Error;
-use crate::service::stego::converters::{Converters, ForeignFormat};
+use crate::service::stego::converter::{Converter, ForeignFormat};
 use crate::service::stego::image_file::heif::Heif;
 use crate::service::stego::image_file::{jpeg, note_on_file};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ pub(super) fn read(path: &Path, first_frame: bool) -> Result<CoverFile, CliError
     let mut name = [0; 16];
     files::random()?(&mut name);
     let dir = std::env::temp_dir().join(format!("nodewright-{:x}", u128::from_le_bytes(name)));
-    let bytes = Converters::new(dir).convert(&file, format).map_err(CliError::usage)?;
+    let bytes = Converter::new(dir).convert(&file, format).map_err(CliError::usage)?;
     let converted: &str = match bytes.starts_with(jpeg::START_MARK) {
         true => "an installed program has converted it to JPEG, which blurs sharp edges: a PNG of it would keep them",
         false => "an installed program has converted it",

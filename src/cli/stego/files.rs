@@ -4,7 +4,7 @@ use crate::cli::CliError;
 use crate::cli::free_name;
 use crate::cli::output_file::{OutputFile, Publish, protect_input, publish, unwritten};
 use crate::cli::terminal::Terminal;
-use crate::service::stego::converters::ForeignFormat;
+use crate::service::stego::converter::Converter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Read, Write};
@@ -72,12 +72,12 @@ fn images_in(folder: &Path, wanted: Wanted, terminal: &Terminal) -> Result<Vec<P
     let (mut images, others): (Vec<_>, Vec<_>) =
         listed(folder, &|_| true)?.into_iter().partition(|it| has_ending(it, &IMAGES));
     let mut stems: BTreeSet<_> = images.iter().map(|path| path.with_extension("")).collect();
-    let (mut left_out, has_converter) = (BTreeMap::<&str, Vec<String>>::new(), ForeignFormat::Heic.has_converter());
+    let (mut left_out, has_converter) = (BTreeMap::<&str, Vec<String>>::new(), Converter::is_installed());
     for path in others {
         let reason = match needs_converter(&path) {
             false if !has_ending(&path, &RARE_IMAGES) => "their endings name no supported format",
             true if wanted == Wanted::Payloads => "no payload survives in HEIC or AVIF",
-            true if !has_converter => "HEIC and AVIF need heif-convert or ImageMagick",
+            true if !has_converter => "HEIC and AVIF need heif-convert",
             _ if !stems.insert(path.with_extension("")) => "another image has the same name",
             _ => {
                 images.push(path);

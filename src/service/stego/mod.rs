@@ -41,7 +41,7 @@
 #[cfg(feature = "stego_service")]
 pub mod api;
 mod boxed;
-pub(crate) mod converters;
+pub(crate) mod converter;
 mod cover;
 mod detect;
 mod embed;

@@ -169,5 +169,5 @@ fn the_stego_commands_do_the_work_or_name_the_cause() {
     scene.write("pictures/cut.heic", b"");
     check("embed pictures --text milk --over --out others", 0, "left out: pictures/cut.heic");
     scene.shell("rm pictures/cut.heic bin/heif-convert");
-    check("capacity pictures", 0, "need heif-convert or ImageMagick: two.heic");
+    check("capacity pictures", 0, "need heif-convert: two.heic");
 }

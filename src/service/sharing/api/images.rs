@@ -6,7 +6,7 @@ use crate::service::sharing::error::SharingError;
 use crate::service::sharing::metadata;
 use crate::service::sharing::peer::PictureCodec;
 use crate::service::sharing::records::PICTURE_BYTES_MAX;
-use crate::service::stego::converters::{Converters, ForeignFormat};
+use crate::service::stego::converter::{Converter, ForeignFormat};
 use crate::service::stego::image_file::{self, FileFault};
 use crate::service::stego::{self, Cover, EmbedOptions, ExtractOptions, Format, ImageLimits, Output, Payload};
 use bytes::Bytes;
@@ -70,19 +70,11 @@ fn explain(error: stego::Error) -> String {
 
 /// Returns the file that the viewers get: complete, in a format that each peer reads, without erased parts, and perhaps
 /// without metadata.
-pub(super) fn for_viewers(file: Bytes, keeps_metadata: bool, converters: &Converters) -> Result<Bytes, SharingError> {
+pub(super) fn for_viewers(file: Bytes, keeps_metadata: bool, converter: &Converter) -> Result<Bytes, SharingError> {
     let unusable = |fault: FileFault| SharingError::BadPicture(fault.to_string());
     image_file::tiff::check_first_image(&file).map_err(unusable)?;
-    let is_rare_tiff = || {
-        let is_tiff = image::guess_format(&file).is_ok_and(|format| format == image::ImageFormat::Tiff);
-        // Some kinds are refused only when their pixels are read.
-        let read = || Cover::read_reduced(&file, &ImageLimits::PHOTOS, 64);
-        is_tiff
-            && metadata::remove(&file) != Err(FileFault::EndsEarly)
-            && matches!(read(), Err(stego::Error::Unusable(_) | stego::Error::BadImage(_)))
-    };
-    let file = match ForeignFormat::of(&file).or_else(|| is_rare_tiff().then_some(ForeignFormat::Tiff)) {
-        Some(format) => converters.convert(&file, format).map_err(SharingError::BadPicture)?.into(),
+    let file = match ForeignFormat::of(&file) {
+        Some(format) => converter.convert(&file, format).map_err(SharingError::BadPicture)?.into(),
         None => file,
     };
     // The search for the last pixel takes time for each pixel.
@@ -100,10 +92,10 @@ pub(super) fn for_viewers(file: Bytes, keeps_metadata: bool, converters: &Conver
 }
 
 /// Returns a cover in a format that needs no converter.
-pub(super) fn readable_cover(cover: Bytes, converters: &Converters) -> Result<Bytes, SharingError> {
+pub(super) fn readable_cover(cover: Bytes, converter: &Converter) -> Result<Bytes, SharingError> {
     let Some(format) = ForeignFormat::of(&cover) else { return Ok(cover) };
     let unusable = |error| SharingError::Invalid(format!("the cover cannot be used: {error}"));
-    converters.convert(&cover, format).map(Bytes::from).map_err(unusable)
+    converter.convert(&cover, format).map(Bytes::from).map_err(unusable)
 }
 
 /// Reads a file, unless it is too large for a picture, or is a pipe or a device.

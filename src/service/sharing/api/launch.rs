@@ -17,7 +17,7 @@ use crate::service::sharing::invitation::{Invitation, Invited};
 use crate::service::sharing::peer::{Config, Profile, SharingPeer};
 use crate::service::sharing::records::PIECE_BYTES;
 use crate::service::sharing::titles::printable;
-use crate::service::stego::converters::Converters;
+use crate::service::stego::converter::Converter;
 
 use std::time::Duration;
 
@@ -62,9 +62,9 @@ impl Peer {
         let (node, profile, watched) =
             prepare().inspect_err(|_: &SharingError| cluster.iter().for_each(Running::stop))?;
         let watched_folder = watched.as_ref().map(WatchedFolder::report).unwrap_or_default();
-        let converters = Converters::new(folder.converter_dir());
+        let converter = Converter::new(folder.converter_dir());
         let PeerOptions { copy, keep_metadata, .. } = options;
-        let nodes = PeerNodes { node, cluster, folder, profile, watched_folder, converters, copy, keep_metadata };
+        let nodes = PeerNodes { node, cluster, folder, profile, watched_folder, converter, copy, keep_metadata };
         let peer = Peer::new(nodes, options.timeout);
         let joined = if has_joined { Ok(()) } else { peer.refresh() };
         joined

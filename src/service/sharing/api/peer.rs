@@ -18,7 +18,7 @@ use crate::service::sharing::peer::{
 use crate::service::sharing::records::{Label, PICTURE_BYTES_MAX};
 use crate::service::sharing::secret::encode;
 use crate::service::sharing::titles::printable;
-use crate::service::stego::converters::Converters;
+use crate::service::stego::converter::Converter;
 #[cfg(feature = "pages")]
 use crate::web::pages::PageServer;
 use bytes::Bytes;
@@ -38,7 +38,7 @@ pub(super) struct PeerNodes {
     pub(super) folder: ProfileFolder,
     pub(super) profile: Profile,
     pub(super) watched_folder: FolderReport,
-    pub(super) converters: Converters,
+    pub(super) converter: Converter,
     pub(super) copy: bool,
     pub(super) keep_metadata: bool,
 }
@@ -153,7 +153,7 @@ impl Peer {
     }
 
     /// Publishes an image file of at most 64 MiB and 200 megapixels: PNG, JPEG, WebP, GIF, BMP or TIFF. HEIC and AVIF need
-    /// `heif-convert` or ImageMagick, and reach the viewers as JPEG. Of several images in one file, the picture is the
+    /// `heif-convert`, and reach the viewers as JPEG. Of several images in one file, the picture is the
     /// primary image or the first page. A file that lacks pixels is refused.
     ///
     /// Viewers get the pixels, the orientation and the colour profile, but no other metadata; see
@@ -205,7 +205,7 @@ impl Peer {
             return Err(SharingError::Invalid(format!("a picture has at most {} MiB", PICTURE_BYTES_MAX >> 20)));
         }
         let keeps_metadata = options.keep_metadata.unwrap_or(self.nodes.keep_metadata);
-        let prepare = AssertUnwindSafe(|| images::for_viewers(file, keeps_metadata, &self.nodes.converters));
+        let prepare = AssertUnwindSafe(|| images::for_viewers(file, keeps_metadata, &self.nodes.converter));
         catch_unwind(prepare).unwrap_or_else(|_| Err(SharingError::BadPicture("the decoder has failed".into())))
     }
 
@@ -215,7 +215,7 @@ impl Peer {
         if label.title.is_empty() {
             return Err(SharingError::Invalid("a picture needs a title".into()));
         }
-        let cover = cover.map(|cover| images::readable_cover(cover, &self.nodes.converters)).transpose()?;
+        let cover = cover.map(|cover| images::readable_cover(cover, &self.nodes.converter)).transpose()?;
         // Decoding and encrypting get one second for each MiB.
         let bytes = picture.len() + cover.as_ref().map_or(0, Bytes::len);
         let timeout = self.timeout.saturating_add(Duration::from_secs(bytes as u64 >> 20));

@@ -4,7 +4,6 @@ mod colour;
 mod orient;
 mod other;
 mod png;
-mod rare;
 #[cfg(feature = "sharing")]
 mod reduced;
 
@@ -102,6 +101,7 @@ impl CoverFormat {
             Ok(format @ (ImageFormat::WebP | ImageFormat::Bmp | ImageFormat::Gif | ImageFormat::Tiff)) => {
                 Ok(CoverFormat::Lossless(format))
             }
+            _ if image_file::tiff::is_rare(bytes) => Err(Error::Unusable(FileFault::RareTiff.to_string())),
             _ => Err(Error::NotAnImage),
         }
     }

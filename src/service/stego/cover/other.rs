@@ -1,9 +1,9 @@
 //! JPEG, WebP, BMP, GIF and TIFF, by the `image` crate.
 
-use super::{ColourChunks, Cover, CoverFormat, ImageLimits, rare};
+use super::{ColourChunks, Cover, CoverFormat, ImageLimits};
 use crate::base::lsb::Layout;
 use crate::service::stego::Error;
-use crate::service::stego::image_file::{bmp, jpeg, orientation, profiles, tiff_samples};
+use crate::service::stego::image_file::{FileFault, bmp, jpeg, orientation, profiles, tiff};
 use image::codecs::gif::GifDecoder;
 use image::codecs::tiff::TiffDecoder;
 use image::codecs::webp::{WebPDecoder, WebPEncoder};
@@ -56,11 +56,16 @@ pub(super) fn header(bytes: &[u8], limits: &ImageLimits) -> Result<(u32, u32, La
 
 pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<(Cover, u8), Error> {
     let format = image::guess_format(bytes).map_err(|_| Error::NotAnImage)?;
-    let bytes: &[u8] =
-        &if format == ImageFormat::Jpeg { jpeg::with_tables(bytes) } else { tiff_samples::for_decoder(bytes) };
+    let bytes: &[u8] = &jpeg::with_tables(bytes);
     let (mut decoder, layout) = open(bytes, format, limits)?;
     let (width, height) = decoder.dimensions();
     limits.check(width, height, layout.pixel_bytes())?;
+    if tiff::is_rare(bytes) {
+        return Err(Error::Unusable(FileFault::RareTiff.to_string()));
+    }
+    if tiff::is_cut_jpeg(bytes) {
+        return Err(Error::BadImage("the file ends early".into()));
+    }
     let mut notes: Vec<&'static str> = Vec::new();
     if is_animated(bytes, format, limits)? {
         if !first_frame {
@@ -83,24 +88,18 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
     };
     let size = usize::try_from(decoder.total_bytes()).map_err(|_| Error::TooManyBytes)?;
     let undecodable = || Error::Unusable("the decoder fails at this kind of file: save it as PNG or JPEG".into());
-    let decode = || match rare::pixels(bytes, layout, size / layout.pixel_bytes(), limits)? {
-        Some(pixels) => Ok(pixels),
-        None => {
-            let mut pixels: Vec<u8> = vec![0; size];
-            match decoder.read_image(&mut pixels) {
-                // The TIFF decoder takes some valid tiles for the end of the file.
-                Err(ImageError::IoError(_)) if tiff_samples::has_all_pieces(bytes) => Err(undecodable()),
-                read => read.map(|()| pixels).map_err(fault),
-            }
-        }
-    };
+    let mut pixels: Vec<u8> = vec![0; size];
     // The TIFF decoder panics at a valid file that has its own tiles for each colour.
-    let mut pixels: Vec<u8> = catch_unwind(AssertUnwindSafe(decode)).map_err(|_| undecodable())??;
+    match catch_unwind(AssertUnwindSafe(|| decoder.read_image(&mut pixels))).map_err(|_| undecodable())? {
+        // It also takes some valid tiles for the end of the file.
+        Err(ImageError::IoError(_)) if tiff::has_all_pieces(bytes) => return Err(undecodable()),
+        read => read.map_err(fault)?,
+    }
     if layout.sample_bytes == 2 && cfg!(target_endian = "little") {
         pixels.as_chunks_mut::<2>().0.iter_mut().for_each(|sample| sample.swap(0, 1));
     }
     if layout.alpha {
-        tiff_samples::separate_alpha(bytes, &mut pixels, layout.pixel_bytes(), layout.sample_bytes);
+        tiff::separate_alpha(bytes, &mut pixels, layout.pixel_bytes(), layout.sample_bytes);
     }
     let colour = ColourChunks { icc, ..ColourChunks::default() }.fitting(layout.colours, &mut notes);
     Ok((Cover { width, height, layout, pixels, colour, notes }, orientation))
@@ -171,27 +170,24 @@ mod tests {
     }
 
     #[test]
-    fn a_further_channel_of_a_tiff_changes_no_colour() {
-        let differences = [10, 20, 30, 99, 1, 2, 3, 50, 1, 2, 3, 50];
-        assert_eq!(tiff_row(&differences, 1, [8, 2], 0), [10, 20, 30, 11, 22, 33, 12, 24, 36]);
-    }
-
-    #[test]
-    fn a_predictor_counts_only_with_a_compression_that_has_one() {
+    fn a_tiff_that_the_decoder_would_misread_is_refused() {
         let samples = [10, 20, 30, 99, 1, 2, 3, 50];
-        assert_eq!([1, 32773].map(|compression| tiff_row(&samples, 1, [compression, 2], 2)), [samples; 2]);
-        let is_noted =
-            |packing| crate::service::stego::image_file::note_on_file(&tiff_file(&samples, 1, packing, 2)).is_some();
-        assert_eq!([[32773, 2], [32773, 1], [8, 2]].map(is_noted), [true, false, false]);
+        // Reversed bits, a predictor with two compressions that have none, and a channel that is not alpha.
+        for (fill_order, packing, fourth) in [(2, [1, 1], 2), (1, [1, 2], 2), (1, [32773, 2], 2), (1, [8, 2], 0)] {
+            let refusal =
+                Cover::read(&tiff_file(&samples, fill_order, packing, fourth), &ImageLimits::default(), false);
+            assert!(matches!(refusal, Err(Error::Unusable(why)) if why.contains("save it as PNG")), "{packing:?}");
+        }
+        assert_eq!(tiff_row(&samples, 1, [32773, 1], 2), samples);
+        assert_eq!(tiff_row(&samples, 1, [8, 2], 2), [10, 20, 30, 99, 11, 22, 33, 149]);
     }
 
     #[test]
     fn a_tiff_with_half_of_its_jpeg_data_is_refused() {
         let mut file = tiff_file(&[0; 8], 1, [7, 1], 2);
-        let length = crate::service::stego::image_file::tiff::entry(&file, 279).unwrap();
-        file[length][9] = 9;
-        let refusal =
-            rare::pixels(&file, Layout { colours: 3, alpha: true, sample_bytes: 1 }, 2, &ImageLimits::default());
+        // The directory follows the header and the samples. Its ninth entry has the length of the strip.
+        file[8 + 8 + 2 + 8 * 12 + 9] = 9;
+        let refusal = Cover::read(&file, &ImageLimits::default(), false);
         assert_eq!(refusal, Err(Error::BadImage("the file ends early".into())));
     }
 
@@ -249,12 +245,11 @@ mod tests {
     }
 
     #[test]
-    fn a_tiff_with_reversed_bytes_or_multiplied_colours_keeps_its_colours() {
-        let pixel_of = |stored: [u8; 4], fill_order, alpha| tiff_row(&stored, fill_order, [1, 1], alpha);
+    fn a_tiff_with_multiplied_colours_keeps_its_colours() {
+        let pixel_of = |stored: [u8; 4], alpha| tiff_row(&stored, 1, [1, 1], alpha);
         let pixel = [255, 30, 0, 85];
-        assert_eq!(pixel_of(pixel, 1, 2), pixel);
-        assert_eq!(pixel_of(pixel.map(u8::reverse_bits), 2, 2), pixel);
-        assert_eq!(pixel_of([85, 10, 0, 85], 1, 1), pixel);
+        assert_eq!(pixel_of(pixel, 2), pixel);
+        assert_eq!(pixel_of([85, 10, 0, 85], 1), pixel);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Reads a small version of a picture. A large JPEG or PNG file never has all its pixels in memory.
 
 use super::png::{self, PngRows};
-use super::{ColourChunks, Cover, CoverFormat, ImageLimits, orient, other, rare, to_rgb8};
+use super::{ColourChunks, Cover, CoverFormat, ImageLimits, orient, other, to_rgb8};
 use crate::base::lsb::Layout;
 use crate::service::stego::Error;
 use crate::service::stego::image_file::{jpeg, orientation, profiles, with_end_mark};
@@ -60,7 +60,11 @@ fn scaled_jpeg(bytes: &[u8], limits: &ImageLimits, side_max: u16) -> Result<Opti
     // This decoder needs the end mark, and older versions have published files without it.
     let marked = if bytes.ends_with(jpeg::END_MARK) { None } else { with_end_mark(bytes).ok() };
     let bytes: &[u8] = &jpeg::with_tables(marked.as_deref().unwrap_or(bytes));
-    let (pixels, mut decoder) = (u64::from(width) * u64::from(height), rare::open_jpeg(bytes));
+    let (pixels, mut decoder) = (u64::from(width) * u64::from(height), jpeg_decoder::Decoder::new(bytes));
+    // By itself, this decoder would trust the ids of the channels more than Adobe's segment.
+    if jpeg::is_rgb(bytes) {
+        decoder.set_color_transform(jpeg_decoder::ColorTransform::RGB);
+    }
     let Some(info) = decoder.read_info().ok().and(decoder.info()).filter(|_| pixels > WHOLE_JPEG_PIXELS_MAX) else {
         return Ok(None);
     };

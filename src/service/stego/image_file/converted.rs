@@ -56,9 +56,6 @@ fn fit_png(file: &[u8], profile: Option<Vec<u8>>) -> Result<Vec<u8>, FileFault> 
             }
             // The converter has assumed sRGB.
             (b"sRGB" | b"gAMA" | b"cHRM", Some(_)) => {}
-            // ImageMagick records the time of the conversion, so a repeated command would publish twice.
-            (b"tIME", _) => {}
-            (b"tEXt", _) if chunk.body.starts_with(b"date:") => {}
             (b"eXIf" | b"iTXt", _) => out.extend(png::chunk(&chunk.name, &upright(chunk.body))),
             _ => out.extend_from_slice(chunk.bytes),
         }

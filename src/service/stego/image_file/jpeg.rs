@@ -3,7 +3,6 @@
 use super::jpeg_scans::{Frame, ScanSettings};
 use super::reader::{FileFault, MissingEnd, Reader};
 use std::borrow::Cow;
-use std::ops::RangeInclusive;
 
 pub(crate) const START_MARK: &[u8] = &[0xff, START_OF_IMAGE];
 pub(crate) const END_MARK: &[u8] = &[0xff, END_OF_IMAGE];
@@ -84,41 +83,15 @@ pub(super) fn header(file: &[u8]) -> impl Iterator<Item = Segment<'_>> {
     std::iter::from_fn(move || next_segment(&mut rest).ok()).take_while(|segment| segment.marker != START_OF_SCAN)
 }
 
-/// Returns whether a JPEG file orders its blocks in another way than cameras and common programs do. Those begin with one
-/// scan of all colours, in which only the first has up to two by two blocks at a time.
-pub(crate) fn has_rare_order(file: &[u8]) -> bool {
-    let Some(mut rest) = file.strip_prefix(START_MARK).map(Reader) else { return false };
-    let mut body_of = |markers: RangeInclusive<u8>| -> Option<&[u8]> {
-        std::iter::from_fn(|| next_segment(&mut rest).ok()).find(|it| markers.contains(&it.marker)).map(|it| it.body)
-    };
-    let Some([_, _, _, _, _, count, _, first, _, others @ ..]) = body_of(0xc0..=PROGRESSIVE_FRAME) else {
-        return false;
-    };
-    !matches!(first, 0x11 | 0x12 | 0x21 | 0x22)
-        || others.as_chunks::<3>().0.iter().any(|colour| colour[1] != 0x11)
-        || body_of(START_OF_SCAN..=START_OF_SCAN).is_some_and(|scan| scan.first() != Some(count))
-}
-
-/// What the segments in front of a file's pixels say about its three samples.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Samples {
-    /// Adobe's segment calls them red, green and blue.
-    Rgb,
-    /// The same, but a JFIF segment denies it, and wins in other programs. Tools copy these segments between files.
-    Disputed,
-    Usual,
-}
-
-pub(crate) fn samples(file: &[u8]) -> Samples {
+/// Returns whether the three samples of a pixel are red, green and blue, and not YCbCr.
+///
+/// Adobe's segment says so. But tools copy that segment between files, so decoders let a JFIF segment overrule it.
+#[cfg(feature = "sharing")]
+pub(crate) fn is_rgb(file: &[u8]) -> bool {
     let find = |marker: u8, name: &[u8]| header(file).find(|it| it.marker == marker && it.body.starts_with(name));
-    let is_rgb: bool = file.starts_with(START_MARK)
-        && find(0xee, b"Adobe").is_some_and(|adobe| adobe.body.get(11) == Some(&0))
-        && has_three_colours(file);
-    match is_rgb {
-        true if find(0xe0, b"JFIF\0").is_some() => Samples::Disputed,
-        true => Samples::Rgb,
-        false => Samples::Usual,
-    }
+    find(0xee, b"Adobe").is_some_and(|adobe| adobe.body.get(11) == Some(&0))
+        && has_three_colours(file)
+        && find(0xe0, b"JFIF\0").is_none()
 }
 
 pub(super) fn has_three_colours(file: &[u8]) -> bool {

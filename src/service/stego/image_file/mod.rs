@@ -8,7 +8,7 @@
 //! | `reader` | reads within the bounds of a file; the faults of a file |
 //! | `jpeg` `png` `gif` `webp` | the parts of a file up to its last pixel |
 //! | `jpeg_scans` `jpeg_codes` | counts the blocks in the compressed data of a JPEG file |
-//! | `bmp` `tiff_samples` | what their decoders miss |
+//! | `bmp` | what its decoder misses |
 //! | `heif` `tiff` | files with several images |
 //! | `exif` `orientation` `profiles` | how the pixels must be turned, and what their colours mean |
 //! | `converted` | makes the metadata of a converter's result fit its pixels |
@@ -28,7 +28,6 @@ mod reader;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tiff;
-pub(crate) mod tiff_samples;
 pub(crate) mod webp;
 
 pub(crate) use reader::{FileFault, Reader};
@@ -68,11 +67,7 @@ pub(crate) fn note_on_file(file: &[u8]) -> Option<&'static str> {
 
 fn disputed_samples(file: &[u8]) -> Option<&'static str> {
     let has_alpha_in_colours: bool = heif::Heif::read(file).is_some_and(|heif| heif.is_premultiplied());
-    let doubts: [(bool, &'static str); 3] = [
-        (
-            tiff_samples::has_idle_predictor(file),
-            "it has a predictor that only some programs apply, so look at the picture",
-        ),
+    let doubts: [(bool, &'static str); 2] = [
         (
             has_alpha_in_colours,
             "its colours are multiplied by their alpha, so partly transparent places may be too dark",

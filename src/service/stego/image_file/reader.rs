@@ -15,6 +15,8 @@ pub enum FileFault {
     RareJpeg(&'static str),
     #[error("its first image is only a preview, as in the raw file of a camera: export the picture as JPEG or PNG")]
     OnlyPreview,
+    #[error("this is a rare kind of TIFF file: open it in an image program, and save it as PNG")]
+    RareTiff,
 }
 
 /// The end mark that a complete file lacks.

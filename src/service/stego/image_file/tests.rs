@@ -123,6 +123,11 @@ fn a_preview_is_not_taken_for_the_picture_and_further_pages_are_noted() {
 }
 
 #[test]
+fn a_bigtiff_file_is_refused() {
+    assert_eq!(tiff::check_first_image(b"II+\0\x08\0\0\0"), Err(FileFault::RareTiff));
+}
+
+#[test]
 fn a_converted_file_is_upright_and_names_its_colour_space() {
     let [plain_png, _] = animations(1, 4, &mut fastrand::Rng::with_seed(1));
     let files = |turn: u8| {
@@ -139,8 +144,6 @@ fn a_converted_file_is_upright_and_names_its_colour_space() {
         converted::fit_metadata(file, Some(ColourCodes { primaries, transfer })).unwrap()
     };
     assert!((2..=8).all(|turn| files(turn).map(|file| fit(&file, 1, 13)) == files(1)));
-    let times = [png::chunk(b"tIME", &[1; 7]), png::chunk(b"tEXt", b"date:create\0now")].concat();
-    assert_eq!(fit(&[&plain_png[..33], &times, &plain_png[33..]].concat(), 1, 13), plain_png);
 
     let [jpeg, png] = files(6).map(|file| fit(&file, 12, 13));
     let profile = image::codecs::jpeg::JpegDecoder::new(Cursor::new(&jpeg)).unwrap().icc_profile().unwrap().unwrap();
