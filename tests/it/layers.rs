@@ -530,10 +530,6 @@ const CIRCLES: &[(&str, &[&str])] = &[
             "streams::peers",
         ],
     ),
-    (
-        "service::stego::service",
-        &["admission", "assignment", "clients", "component", "dispatch", "forward", "history_sync", "tasks", "workers"],
-    ),
     ("sim", &["disk::faults", "faults"]),
     ("sim", &["network", "node", "queue", "stream", "world"]),
     ("runtime::transport", &["bound", "links"]),

@@ -1,29 +1,28 @@
-//! The leader assigns each task to a server, and to another server if the first one fails.
+//! Requests for an assignment: the leader's decisions, and the requests that wait for the leader.
 //!
-//! A decision is one transaction of the map, and so one entry of the log. Its first
-//! condition is the fence: the election key must still have the version that this leader wrote. So a deposed
-//! leader cannot assign tasks, even if it still considers itself the leader.
+//! A decision is one transaction of the replicated map, and so one entry of the log. Its first condition is the fence:
+//! the election key must still have the version that this leader wrote. So a deposed leader cannot assign tasks, even
+//! if it still considers itself the leader.
 
-use super::component::{Cx, StegoService};
-use super::dispatch::ReplyRecipient;
-use super::history_sync::{MapAnswer, unreadable, without_outcome};
-use super::message::{Message, TaskAssigned};
-use super::request::{TaskRejection, TaskReply};
-use super::servers::LeaderState;
+use super::config::Config;
+use super::history::{TaskHistory, unreadable};
+use super::request::{ReplyRecipient, TaskRejection, TaskReply};
+use super::servers::StegoServers;
 use super::task::{Assignment, ImageHash, OwnerHash, TaskId};
-use crate::base::error::CallError;
 use crate::base::id::NodeId;
 use crate::base::time::Time;
-use crate::component::{Lane, To};
-use crate::protocol::election;
-use crate::protocol::replicated_map::{Condition, Transaction, TxnOutcome};
+use crate::protocol::election::{self, Epoch};
+use crate::protocol::replicated_map::{Condition, KeyValue, Transaction};
+use std::collections::BTreeMap;
 
 /// Maximum number of concurrent reassignments, so that a server failure does not fill the log's queue.
-const ANEW_MAX: usize = 512;
+const REASSIGNMENTS_MAX: usize = 512;
+/// Maximum number of requests that wait for the leader. Further clients have to retry.
+const WAITING_MAX: usize = 4096;
 
 /// A task that needs a server.
 #[derive(Clone, Debug)]
-pub(super) struct Wanted {
+pub(super) struct AssignRequest {
     pub(super) task: TaskId,
     pub(super) image: Option<ImageHash>,
     /// The attempt whose server was full.
@@ -31,186 +30,207 @@ pub(super) struct Wanted {
     pub(super) owner: Option<OwnerHash>,
 }
 
-impl Wanted {
-    /// The same task for another server.
-    fn again(task: &TaskId, assignment: &Assignment) -> Self {
+impl AssignRequest {
+    /// Asks for another server for an assigned task.
+    pub(super) fn again(task: &TaskId, assignment: &Assignment) -> Self {
         let Assignment { image, owner, .. } = *assignment;
-        Wanted { task: task.clone(), image, refused: None, owner }
+        AssignRequest { task: task.clone(), image, refused: None, owner }
     }
 }
 
-/// An assignment whose map transaction is in flight.
-pub(super) struct PendingAssignment {
-    pub(super) waiters: Vec<ReplyRecipient>,
+/// The epoch and the start of this node's leadership.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) struct Leadership {
+    epoch: Epoch,
+    since: Time,
+}
+
+/// The leader's role: chooses servers, and builds the transactions that record the choices.
+pub(super) struct Assigner {
+    config: Config,
+    /// Set while this incarnation is the leader.
+    leadership: Option<Leadership>,
+    pending: BTreeMap<TaskId, PendingAssignment>,
+}
+
+/// An assignment whose transaction is in flight.
+struct PendingAssignment {
+    waiters: Vec<ReplyRecipient>,
     node: NodeId,
     owner: Option<OwnerHash>,
 }
 
-impl StegoService {
-    /// Returns this incarnation's leader state, once the local history includes all decisions of earlier leaders.
-    pub(super) fn ready_to_lead(&self) -> Option<LeaderState> {
-        self.leading.filter(|leading| self.history.through >= Some(leading.epoch.number))
+impl Assigner {
+    pub(super) fn new(config: Config) -> Self {
+        Assigner { config, leadership: None, pending: BTreeMap::new() }
     }
 
-    /// Answers with the server that does the task. `deadline` is the time on this node's clock when the
-    /// client stops waiting.
-    pub(super) fn assign(&mut self, wanted: Wanted, deadline: Time, waiter: ReplyRecipient, cx: Cx<'_, '_>) {
-        if let Some(held) = self.history.get(&wanted.task) {
-            if held.assignment.owner != wanted.owner {
-                return self.refuse(waiter, TaskRejection::OtherClient, cx);
-            }
-            if held.assignment.is_of_other(wanted.image.as_ref()) {
-                return self.refuse(waiter, TaskRejection::OtherImage, cx);
-            }
-            if wanted.refused != Some(held.assignment.attempt) {
-                let assignment = held.assignment.clone();
-                return self.reply(waiter, TaskReply::Assigned(assignment), cx);
-            }
-        }
-        match self.ready_to_lead() {
-            Some(leading) => self.decide(leading, wanted, waiter, cx),
-            None if self.leading.is_some() => self.hold(wanted, deadline, waiter, cx),
-            None if matches!(waiter, ReplyRecipient::Peer(..)) => self.refuse(waiter, TaskRejection::NoLeader, cx),
-            None => self.forward(wanted, deadline, waiter, cx),
-        }
+    /// Returns this node's epoch while it is the leader.
+    pub(super) fn epoch(&self) -> Option<Epoch> {
+        self.leadership.map(|it| it.epoch)
     }
 
-    fn decide(&mut self, leading: LeaderState, wanted: Wanted, waiter: ReplyRecipient, cx: Cx<'_, '_>) {
-        let Wanted { task, image, owner, .. } = wanted;
-        if let Some(assigning) = self.assigning.get_mut(&task) {
-            if assigning.owner != owner {
-                return self.refuse(waiter, TaskRejection::OtherClient, cx);
+    pub(super) fn lead(&mut self, epoch: Epoch, now: Time) {
+        self.leadership = Some(Leadership { epoch, since: now });
+    }
+
+    pub(super) fn step_down(&mut self) {
+        self.leadership = None;
+    }
+
+    /// Returns the leadership once `history` includes all decisions of earlier leaders.
+    pub(super) fn ready(&self, history: &TaskHistory) -> Option<Leadership> {
+        self.leadership.filter(|it| history.complete_through() >= Some(it.epoch.number))
+    }
+
+    /// Chooses a server, and returns the assignment with the transaction to commit. Returns `None` if a transaction for
+    /// this task is already in flight. In both cases, [`Assigner::take_waiters`] will return `waiter`.
+    pub(super) fn decide(
+        &mut self,
+        leadership: Leadership,
+        request: &AssignRequest,
+        waiter: &ReplyRecipient,
+        history: &TaskHistory,
+        servers: &StegoServers,
+        now: Time,
+    ) -> Result<Option<(Assignment, Transaction)>, TaskRejection> {
+        let &AssignRequest { ref task, image, owner, .. } = request;
+        if let Some(pending) = self.pending.get_mut(task) {
+            if pending.owner != owner {
+                return Err(TaskRejection::OtherClient);
             }
-            assigning.waiters.push(waiter);
-            return;
+            pending.waiters.push(waiter.clone());
+            return Ok(None);
         }
-        let held = self.history.get(&task).map(|held| (held.assignment.clone(), held.version));
-        let late_accepted = planted!(self.config.mutant, LateRequestsAccepted);
-        if held.is_none() && self.history.has_finished(&task, owner, cx.now()) && !late_accepted {
-            self.stats.late += 1;
-            return self.refuse(waiter, TaskRejection::JustFinished, cx);
+        let known = history.get(task);
+        let accepts_late = planted!(self.config.mutant, LateRequestsAccepted);
+        if known.is_none() && history.has_finished(task, owner, now) && !accepts_late {
+            return Err(TaskRejection::JustFinished);
         }
-        if held.is_none() && self.history.len() >= self.config.history_max {
-            return self.refuse(waiter, TaskRejection::Busy, cx);
+        if known.is_none() && history.len() >= self.config.history_max {
+            return Err(TaskRejection::Busy);
         }
-        let before = held.as_ref().map(|(assignment, _)| assignment.server.node);
-        let under_way = |node| self.assigning.values().filter(|it| it.node == node).count() as u32;
-        let open = |node| self.history.open(node) + under_way(node);
-        let Some((server, address)) = self.servers.least_loaded(open, before) else {
-            return self.refuse(waiter, TaskRejection::NoLeader, cx);
-        };
+        let in_flight = |node| self.pending.values().filter(|it| it.node == node).count() as u32;
+        let open = |node| history.open(node) + in_flight(node);
+        let previous = known.map(|it| it.assignment.server.node);
+        let (server, address) = servers.least_loaded(open, previous).ok_or(TaskRejection::NoLeader)?;
         let assignment = Assignment {
             server,
             address: address.to_string(),
-            epoch: leading.epoch,
-            attempt: held.as_ref().map_or(0, |(assignment, _)| assignment.attempt) + 1,
-            image: image.or(held.as_ref().and_then(|(assignment, _)| assignment.image)),
+            epoch: leadership.epoch,
+            attempt: known.map_or(0, |it| it.assignment.attempt) + 1,
+            image: image.or(known.and_then(|it| it.assignment.image)),
             owner,
         };
-        let key = task.key();
-        let as_it_was = match held {
-            Some((_, version)) => Condition::Version(key.clone(), version),
-            None => Condition::Absent(key.clone()),
+        let unchanged = match known {
+            Some(known) => Condition::Version(task.key(), known.version),
+            None => Condition::Absent(task.key()),
         };
-        let transaction = self.fenced(leading).when(as_it_was).put(key, assignment.encoded());
-        self.assigning.insert(task.clone(), PendingAssignment { waiters: vec![waiter], node: server.node, owner });
-        self.commit(transaction, |answer| MapAnswer::Assigned(task, assignment, answer), cx);
+        let transaction = self.fenced(leadership).when(unchanged).put(task.key(), assignment.encoded());
+        self.pending
+            .insert(task.clone(), PendingAssignment { waiters: vec![waiter.clone()], node: server.node, owner });
+        Ok(Some((assignment, transaction)))
+    }
+
+    /// Ends the pending assignment of a task, and returns the callers that wait for it.
+    pub(super) fn take_waiters(&mut self, task: &TaskId) -> Vec<ReplyRecipient> {
+        self.pending.remove(task).map_or_else(Vec::new, |pending| pending.waiters)
+    }
+
+    /// Returns the tasks whose servers have failed, and the transactions that delete the expired tasks.
+    pub(super) fn overdue(
+        &self,
+        leadership: Leadership,
+        history: &TaskHistory,
+        servers: &StegoServers,
+        now: Time,
+    ) -> (Vec<AssignRequest>, Vec<(TaskId, Transaction)>) {
+        let (led, room) = (now.since(leadership.since), REASSIGNMENTS_MAX.saturating_sub(self.pending.len()));
+        let (mut orphans, mut expired) = (Vec::new(), Vec::new());
+        for (task, known) in history.iter() {
+            if now.since(known.since) > self.config.keep {
+                if expired.len() < room {
+                    let unchanged = Condition::Version(task.key(), known.version);
+                    expired.push((task.clone(), self.fenced(leadership).when(unchanged).delete(task.key())));
+                }
+            } else if orphans.len() < room
+                && !planted!(self.config.mutant, OrphansForgotten)
+                && servers.has_failed(known.assignment.server, led, self.config.unheard_after)
+                && !self.pending.contains_key(task)
+            {
+                orphans.push(AssignRequest::again(task, known.assignment));
+            }
+        }
+        (orphans, expired)
     }
 
     /// Returns a transaction that succeeds only during this leader's epoch.
-    fn fenced(&self, leading: LeaderState) -> Transaction {
-        let fence = Condition::Version(election::KEY.into(), leading.epoch.number);
+    fn fenced(&self, leadership: Leadership) -> Transaction {
+        let fence = Condition::Version(election::KEY.into(), leadership.epoch.number);
         let bare = Transaction::default();
         if planted!(self.config.mutant, NoFence) { bare } else { bare.when(fence) }
     }
+}
 
-    pub(super) fn assigned(
-        &mut self,
-        task: TaskId,
-        assignment: Assignment,
-        answer: Result<TxnOutcome, CallError>,
-        cx: Cx<'_, '_>,
-    ) {
-        let waiters = self.waiting(&task);
-        let answer = match answer {
-            Ok(TxnOutcome::Done { version }) => {
-                if assignment.attempt == 1 {
-                    self.stats.assigned += 1;
-                } else {
-                    self.stats.reassigned += 1;
-                }
-                self.history.set(task.clone(), Some(assignment.clone()), version, cx.now());
-                if self.config.traced {
-                    cx.publish(TaskAssigned { task: task.clone(), assignment: assignment.clone(), version });
-                }
-                self.moved_on(&task, cx);
-                TaskReply::Assigned(assignment)
-            }
-            Ok(TxnOutcome::Failed { found, .. }) => match found.filter(|found| found.key != election::KEY.as_bytes()) {
-                // The task was already assigned; the earlier decision wins.
-                Some(found) => match Assignment::decoded(&found.value) {
-                    Some(other) if other.owner != assignment.owner => TaskReply::Refused(TaskRejection::OtherClient),
-                    Some(other) if other.is_of_other(assignment.image.as_ref()) => {
-                        TaskReply::Refused(TaskRejection::OtherImage)
-                    }
-                    Some(other) => TaskReply::Assigned(other),
-                    None => TaskReply::Refused(unreadable()),
-                },
-                None => TaskReply::Refused(TaskRejection::NoLeader),
-            },
-            other => without_outcome(&other),
-        };
-        for waiter in waiters {
-            self.reply(waiter, answer.clone(), cx);
+/// Returns the reply after a condition of the transaction for `ours` has failed. `found` is that condition's entry.
+pub(super) fn reply_to_conflict(ours: &Assignment, found: Option<KeyValue>) -> TaskReply {
+    let Some(found) = found.filter(|found| found.key != election::KEY.as_bytes()) else {
+        return TaskReply::Refused(TaskRejection::NoLeader);
+    };
+    // The task was already assigned, and the earlier decision wins.
+    match Assignment::decoded(&found.value) {
+        Some(other) if other.owner != ours.owner => TaskReply::Refused(TaskRejection::OtherClient),
+        Some(other) if other.has_other_image(ours.image.as_ref()) => TaskReply::Refused(TaskRejection::OtherImage),
+        Some(other) => TaskReply::Assigned(other),
+        None => TaskReply::Refused(unreadable()),
+    }
+}
+
+/// The requests that wait for the leader, by token. They were *forwarded* to another server, or they are *held* because
+/// this server is a new leader and still reads the history.
+#[derive(Default)]
+pub(super) struct AwaitingLeader {
+    waiters: BTreeMap<u64, ReplyRecipient>,
+    /// The held requests, with their deadlines. Each also has an entry in `waiters`.
+    held: BTreeMap<u64, (AssignRequest, Time)>,
+    last_token: u64,
+}
+
+impl AwaitingLeader {
+    /// Returns the token of a request to forward, or `None` if too many requests wait.
+    pub(super) fn add(&mut self, waiter: &ReplyRecipient) -> Option<u64> {
+        if self.waiters.len() >= WAITING_MAX {
+            return None;
         }
+        self.last_token += 1;
+        self.waiters.insert(self.last_token, waiter.clone());
+        Some(self.last_token)
     }
 
-    /// The leader's maintenance: reassigns the tasks of failed servers, and deletes unacknowledged tasks that expired.
-    pub(super) fn look_after(&mut self, cx: Cx<'_, '_>) {
-        self.history.forget_finished(cx.now());
-        let Some(leading) = self.ready_to_lead() else { return };
-        self.assign_held(cx);
-        let (now, led) = (cx.now(), cx.now().since(leading.since));
-        let forgotten = planted!(self.config.mutant, OrphansForgotten);
-        let room = ANEW_MAX.saturating_sub(self.assigning.len());
-        let (mut orphans, mut expired) = (Vec::new(), Vec::new());
-        for (task, held) in self.history.iter() {
-            if now.since(held.since) > self.config.keep {
-                expired.push((task.clone(), held.version));
-            } else if orphans.len() < room
-                && !forgotten
-                && self.servers.has_fallen(held.assignment.server, led, self.config.unheard_after)
-                && !self.assigning.contains_key(task)
-            {
-                orphans.push(Wanted::again(task, held.assignment));
-            }
-        }
-        for orphan in orphans {
-            self.decide(leading, orphan, ReplyRecipient::Nobody, cx);
-        }
-        for (task, version) in expired.into_iter().take(room) {
-            let transaction = self.fenced(leading).when(Condition::Version(task.key(), version)).delete(task.key());
-            self.commit(transaction, |answer| MapAnswer::Expired(task, answer), cx);
-        }
+    /// As [`AwaitingLeader::add`], and keeps the request for [`AwaitingLeader::take_held`].
+    pub(super) fn hold(&mut self, request: AssignRequest, deadline: Time, waiter: &ReplyRecipient) -> Option<u64> {
+        let token = self.add(waiter)?;
+        self.held.insert(token, (request, deadline));
+        Some(token)
     }
 
-    /// Requests the reassignment of a task because this server is full.
-    pub(super) fn have_it_moved(&mut self, task: TaskId, attempt: u32, cx: Cx<'_, '_>) {
-        if self.ready_to_lead().is_some() {
-            return self.move_on(&task, attempt, cx);
-        }
-        if let Some(elected) = self.leader.as_ref().filter(|elected| elected.leader != self.me) {
-            cx.send(To::Incarnation(elected.leader), Lane::Control, &Message::Move { task, attempt });
-        }
+    pub(super) fn tokens(&self) -> Vec<u64> {
+        self.waiters.keys().copied().collect()
     }
 
-    /// Assigns a task to another server, if `attempt` is still its newest. A message that arrives late has
-    /// no effect: the task has been moved or acknowledged.
-    pub(super) fn move_on(&mut self, task: &TaskId, attempt: u32, cx: Cx<'_, '_>) {
-        let held = self.history.get(task).filter(|held| held.assignment.attempt == attempt);
-        let wanted = held.map(|held| Wanted::again(task, held.assignment));
-        if let (Some(leading), Some(wanted)) = (self.ready_to_lead(), wanted) {
-            self.decide(leading, wanted, ReplyRecipient::Nobody, cx);
-        }
+    pub(super) fn take_held(&mut self) -> BTreeMap<u64, (AssignRequest, Time)> {
+        std::mem::take(&mut self.held)
+    }
+
+    pub(super) fn take_waiter(&mut self, token: u64) -> Option<ReplyRecipient> {
+        self.waiters.remove(&token)
+    }
+
+    /// Ends a request without a decision, and returns its reply. The leader may have assigned a forwarded request, so
+    /// that outcome is unknown. A held request had no effect.
+    pub(super) fn give_up(&mut self, token: u64) -> Option<(ReplyRecipient, TaskReply)> {
+        let waiter = self.waiters.remove(&token)?;
+        let was_held = self.held.remove(&token).is_some();
+        Some((waiter, if was_held { TaskReply::Refused(TaskRejection::NoLeader) } else { TaskReply::Unknown }))
     }
 }

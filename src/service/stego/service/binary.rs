@@ -1,8 +1,7 @@
 //! The binary client protocol. A body has a version byte that cannot start JSON, a compact header, and raw bytes.
 //! Images are never encoded as text.
 
-use super::request::{TaskInput, TaskRejection, TaskReply, TaskRequest};
-use super::stats::StegoStats;
+use super::request::{StegoStats, TaskInput, TaskRejection, TaskReply, TaskRequest};
 use super::task::{Assignment, FencingToken, ImageHash, OwnerHash, OwnerKey, TaskId};
 use crate::base::codec::{put_head, take_head};
 use crate::base::time::Time;

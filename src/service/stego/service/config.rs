@@ -98,11 +98,11 @@ pub enum Mutant {
     RecordedTwice,
     /// Tasks of a failed server are not assigned again.
     OrphansForgotten,
-    /// A server does a task whatever the fence that comes with it.
+    /// A server runs a task without checking its fencing token.
     FenceUnchecked,
     /// A task that finds no room is dropped.
     OverflowDropped,
-    /// Results are remembered by the request's number alone, whosever it is.
+    /// Results are cached by request number alone, so one client gets the result of another.
     RememberedByNumber,
     /// Requests have an effect although they arrive after their deadline.
     LateRequestsAccepted,

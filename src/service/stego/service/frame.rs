@@ -41,7 +41,7 @@ impl FrameBuffer {
     }
 
     /// Returns whether any bytes of a frame are buffered.
-    pub fn is_amid(&self) -> bool {
+    pub fn has_partial_frame(&self) -> bool {
         self.held > 0
     }
 
@@ -125,7 +125,7 @@ mod tests {
                 }
             }
             assert_eq!(out, bodies, "in steps of {step}");
-            assert!(!frames.is_amid());
+            assert!(!frames.has_partial_frame());
         }
     }
 

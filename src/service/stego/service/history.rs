@@ -1,15 +1,25 @@
-//! A server's local copy of the task history in the replicated map. A watch keeps the copy up to date. The
-//! server's own transactions are applied before the watch reports them. This module does no I/O.
+//! A server's local copy of the task history, which is stored in the replicated map.
+//!
+//! The server lists the history page by page, and then watches it for changes. It applies its own transactions at once,
+//! before the watch reports them. This module builds the calls to the map, and the component makes them.
 
-use super::task::{Assignment, OwnerHash, TaskId};
+use super::request::TaskRejection;
+use super::task::{Assignment, OwnerHash, PREFIX, TaskId};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
-use std::collections::BTreeMap;
+use crate::protocol::replicated_log::Consistency;
+use crate::protocol::replicated_map::{self as map, KeyValue};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a finished task is remembered. This is longer than any assignment request is valid: a request
 /// that was sent before the task was finished cannot start it again.
 const FINISHED_KEEP: Duration = Duration::from_secs(10);
+/// Maximum number of entries or changes in one answer of the map.
+const PAGE: u32 = 1000;
+const UNREADABLE: &str =
+    "a newer version has stored this task: use a newer program on the servers (nothing was changed)";
 
 /// The state of a task at one log index.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,7 +49,9 @@ pub(super) struct TaskHistory {
     /// Recently removed tasks, with their owners and removal times.
     finished: BTreeMap<TaskId, (OwnerHash, Time)>,
     /// The copy is complete up to this log index; `None` before the first listing.
-    pub(super) through: Option<u64>,
+    through: Option<u64>,
+    /// A watch is in flight.
+    is_watching: bool,
 }
 
 impl TaskHistory {
@@ -102,20 +114,67 @@ impl TaskHistory {
         self.finished.retain(|_, (_, at)| now.since(*at) < FINISHED_KEEP);
     }
 
+    /// Returns the log index up to which the copy is complete, or `None` before the first listing.
+    pub(super) fn complete_through(&self) -> Option<u64> {
+        self.through
+    }
+
+    /// Stores the entries of a page, and adds their tasks to `listed`.
+    pub(super) fn add_page(&mut self, entries: Vec<KeyValue>, listed: &mut BTreeSet<TaskId>, now: Time) {
+        for KeyValue { key, value, version } in entries {
+            if let Some((task, assignment)) = decode_entry(&key, Some(&value)) {
+                listed.insert(task.clone());
+                self.set(task, assignment, version, now);
+            }
+        }
+    }
+
+    /// Returns the call that waits for the next changes, unless one is in flight and will report them.
+    pub(super) fn begin_watch(&mut self) -> Option<map::Watch> {
+        let watch = map::Watch { prefix: Bytes::from_static(PREFIX), after: self.through.unwrap_or(0), limit: PAGE };
+        (!std::mem::replace(&mut self.is_watching, true)).then_some(watch)
+    }
+
+    pub(super) fn end_watch(&mut self) {
+        self.is_watching = false;
+    }
+
     /// Marks the copy as complete up to `index`, and drops the tombstones up to that index.
-    pub(super) fn told_through(&mut self, index: u64) {
+    pub(super) fn mark_complete_through(&mut self, index: u64) {
         self.through = self.through.max(Some(index));
         self.known.retain(|_, known| known.assignment.is_some() || known.version > index);
     }
 
     /// Removes older tasks that are missing from a listing taken at index `applied`.
-    pub(super) fn keep_listed(&mut self, listed: &std::collections::BTreeSet<TaskId>, applied: u64, now: Time) {
+    pub(super) fn keep_listed(&mut self, listed: &BTreeSet<TaskId>, applied: u64, now: Time) {
         let gone = self.iter().filter(|(task, held)| held.version < applied && !listed.contains(*task));
         let gone: Vec<TaskId> = gone.map(|(task, _)| task.clone()).collect();
         for task in gone {
             self.set(task, None, applied, now);
         }
     }
+}
+
+/// Returns the call that lists the next page of the history, after the tasks in `listed`.
+pub(super) fn list_after(listed: &BTreeSet<TaskId>) -> map::List {
+    // The map's keys sort by request id, but the set sorts by client name.
+    let after = listed.iter().map(TaskId::key).max();
+    map::List { prefix: Bytes::from_static(PREFIX), after, limit: PAGE, level: Consistency::Linearizable }
+}
+
+/// Reads an entry of the history. An entry that this program cannot read is reported, and stays in the map as it is.
+pub(super) fn decode_entry(key: &[u8], value: Option<&[u8]>) -> Option<(TaskId, Option<Assignment>)> {
+    let (task, assignment) = (TaskId::of_key(key), value.and_then(Assignment::decoded));
+    if value.is_some() && (task.is_none() || assignment.is_none()) {
+        let name = task.as_ref().map_or_else(|| key.escape_ascii().to_string(), TaskId::to_string);
+        log::error!(target: "nodewright::steganography", "{name}: {UNREADABLE}");
+    }
+    Some((task?, assignment))
+}
+
+/// The answer to each request for a task whose entry this program cannot read.
+pub(super) fn unreadable() -> TaskRejection {
+    TaskRejection::Bad(UNREADABLE.into())
 }
 
 #[cfg(test)]
@@ -143,7 +202,7 @@ mod tests {
         assert!(history.set(task(1), None, 9, now), "acknowledged here");
         assert!(!history.set(task(1), at(3), 7, now), "the watch, of what was in between");
         assert!(history.get(&task(1)).is_none());
-        history.told_through(9);
+        history.mark_complete_through(9);
         assert!(history.known.is_empty());
         assert_eq!((history.len(), history.open(NodeId(2)), history.open(NodeId(3))), (0, 0, 0));
     }

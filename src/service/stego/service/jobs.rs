@@ -46,7 +46,7 @@ pub enum JobResult {
     /// The image or an error message, and the encoded JSON reply if requested.
     Embedded(Result<Bytes, String>, Option<Bytes>),
     /// The decoded request.
-    Read(Result<(TaskRequest, json::JsonNames), TaskRejection>),
+    Read(Result<(TaskRequest, json::JsonReply), TaskRejection>),
     /// The memory budget is in use: retry this job when another job has ended.
     NoMemory(StegoJob),
 }
@@ -72,7 +72,7 @@ pub(super) fn run(job: StegoJob) -> JobResult {
             let result = embedded(work, own, limits);
             let text = json.zip(result.as_ref().ok());
             let text = text.and_then(|(request, image)| {
-                json::encode_answer(&TaskReply::Image(image.clone()), json::JsonNames::Task(request))
+                json::encode_answer(&TaskReply::Image(image.clone()), json::JsonReply::Task(request))
             });
             let bytes = text.as_ref().or(result.as_ref().ok()).map_or(0, Bytes::len);
             if bytes > answer_bytes_max {

@@ -19,10 +19,10 @@ pub const LONG_BYTES: usize = 16 << 10;
 enum JsonMessage {
     Auth(Auth),
     LeaderQuery,
-    TaskAssignmentRequest(NamedField),
+    TaskAssignmentRequest(TaskFields),
     TaskRequest(Task),
-    TaskAck(NamedField),
-    TaskStatusQuery(NamedField),
+    TaskAck(TaskFields),
+    TaskStatusQuery(TaskFields),
     Election(IgnoredAny),
     Alive(IgnoredAny),
     Coordinator(IgnoredAny),
@@ -42,7 +42,7 @@ struct Auth {
 }
 
 #[derive(Deserialize)]
-struct NamedField {
+struct TaskFields {
     client_name: String,
     request_id: u64,
 }
@@ -63,7 +63,7 @@ struct Task {
 
 /// The type of JSON reply that the client expects.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum JsonNames {
+pub enum JsonReply {
     /// `AuthResponse`.
     Auth,
     /// `LeaderResponse`.
@@ -78,7 +78,7 @@ pub enum JsonNames {
     Status(u64),
 }
 
-impl NamedField {
+impl TaskFields {
     fn task(self) -> TaskId {
         TaskId { client: self.client_name, request: self.request_id }
     }
@@ -93,21 +93,21 @@ pub fn is_json(body: &[u8]) -> bool {
 ///
 /// # Errors
 /// Fails on invalid JSON, an unknown variant, a missing field, or a field of the wrong type.
-pub fn decode(body: &[u8]) -> Result<(TaskRequest, JsonNames), TaskRejection> {
+pub fn decode(body: &[u8]) -> Result<(TaskRequest, JsonReply), TaskRejection> {
     let message = serde_json::from_slice(body).map_err(|error| TaskRejection::Bad(error.to_string()))?;
-    let verb = |verb| Ok((TaskRequest::ServerVerb(verb), JsonNames::Nothing));
+    let verb = |verb| Ok((TaskRequest::ServerVerb(verb), JsonReply::Nothing));
     match message {
-        JsonMessage::Auth(Auth { token }) => Ok((TaskRequest::Hello { token: Some(token) }, JsonNames::Auth)),
-        JsonMessage::LeaderQuery => Ok((TaskRequest::Leader, JsonNames::Leader)),
+        JsonMessage::Auth(Auth { token }) => Ok((TaskRequest::Hello { token: Some(token) }, JsonReply::Auth)),
+        JsonMessage::LeaderQuery => Ok((TaskRequest::Leader, JsonReply::Leader)),
         JsonMessage::TaskAssignmentRequest(named) => {
-            let words = JsonNames::Assignment(named.request_id);
-            Ok((TaskRequest::Assign { task: named.task(), image: None, refused: None, owner: None }, words))
+            let expected = JsonReply::Assignment(named.request_id);
+            Ok((TaskRequest::Assign { task: named.task(), image: None, refused: None, owner: None }, expected))
         }
         JsonMessage::TaskRequest(task) => asked(task),
-        JsonMessage::TaskAck(named) => Ok((TaskRequest::Ack { task: named.task(), key: None }, JsonNames::Nothing)),
+        JsonMessage::TaskAck(named) => Ok((TaskRequest::Ack { task: named.task(), key: None }, JsonReply::Nothing)),
         JsonMessage::TaskStatusQuery(named) => {
-            let words = JsonNames::Status(named.request_id);
-            Ok((TaskRequest::Where { task: named.task() }, words))
+            let expected = JsonReply::Status(named.request_id);
+            Ok((TaskRequest::Where { task: named.task() }, expected))
         }
         JsonMessage::Election(_) => verb("Election"),
         JsonMessage::Alive(_) => verb("Alive"),
@@ -122,7 +122,7 @@ pub fn decode(body: &[u8]) -> Result<(TaskRequest, JsonNames), TaskRejection> {
     }
 }
 
-fn asked(task: Task) -> Result<(TaskRequest, JsonNames), TaskRejection> {
+fn asked(task: Task) -> Result<(TaskRequest, JsonReply), TaskRejection> {
     let Task { client_name, request_id, image_data, text_to_embed, secret_image_data, .. } = task;
     let (cover, payload, is_text) = match (image_data, text_to_embed, secret_image_data) {
         (Some(image), Some(text), None) => (Some(Bytes::from(image)), Bytes::from(text), true),
@@ -134,24 +134,24 @@ fn asked(task: Task) -> Result<(TaskRequest, JsonNames), TaskRejection> {
     };
     let work = TaskInput { cover, payload, is_text, format: Format::Raw };
     let task = TaskId { client: client_name, request: request_id };
-    Ok((TaskRequest::Submit { task, fence: None, work }, JsonNames::Task(request_id)))
+    Ok((TaskRequest::Submit { task, fence: None, work }, JsonReply::Task(request_id)))
 }
 
 /// Encodes a reply; returns `None` if the JSON protocol cannot express it.
-pub fn encode_answer(answer: &TaskReply, words: JsonNames) -> Option<Bytes> {
-    let told = match (answer, words) {
-        (TaskReply::Welcome(_), JsonNames::Auth) => json!({ "AuthResponse": { "success": true } }),
-        (TaskReply::Leader(id, ..), JsonNames::Leader) => json!({ "LeaderResponse": { "leader_id": short(*id) } }),
-        (TaskReply::Assigned(assignment), JsonNames::Assignment(request) | JsonNames::Status(request)) => {
+pub fn encode_answer(answer: &TaskReply, expected: JsonReply) -> Option<Bytes> {
+    let told = match (answer, expected) {
+        (TaskReply::Welcome(_), JsonReply::Auth) => json!({ "AuthResponse": { "success": true } }),
+        (TaskReply::Leader(id, ..), JsonReply::Leader) => json!({ "LeaderResponse": { "leader_id": short(*id) } }),
+        (TaskReply::Assigned(assignment), JsonReply::Assignment(request) | JsonReply::Status(request)) => {
             let name =
-                if matches!(words, JsonNames::Status(_)) { "TaskStatusResponse" } else { "TaskAssignmentResponse" };
+                if matches!(expected, JsonReply::Status(_)) { "TaskStatusResponse" } else { "TaskAssignmentResponse" };
             let server = short(assignment.server.node.0);
             let address = &assignment.address;
             json!({ name: { "request_id": request, "assigned_server_id": server, "assigned_server_address": address } })
         }
-        (TaskReply::Image(image), JsonNames::Task(request)) => return Some(result(request, image)),
-        (TaskReply::Failed(why), JsonNames::Task(request)) => failed(request, why),
-        (TaskReply::Refused(why @ (TaskRejection::Bad(_) | TaskRejection::OtherImage)), JsonNames::Task(request)) => {
+        (TaskReply::Image(image), JsonReply::Task(request)) => return Some(result(request, image)),
+        (TaskReply::Failed(why), JsonReply::Task(request)) => failed(request, why),
+        (TaskReply::Refused(why @ (TaskRejection::Bad(_) | TaskRejection::OtherImage)), JsonReply::Task(request)) => {
             failed(request, &why.to_string())
         }
         _ => return None,
@@ -205,19 +205,19 @@ mod tests {
 
     #[test]
     fn requests_of_existing_clients_are_understood() {
-        let (request, words) = decode(b"\"LeaderQuery\"").expect("a unit variant");
-        assert_eq!((request, words), (TaskRequest::Leader, JsonNames::Leader));
+        let (request, expected) = decode(b"\"LeaderQuery\"").expect("a unit variant");
+        assert_eq!((request, expected), (TaskRequest::Leader, JsonReply::Leader));
         let text = r#"{"TaskRequest":{"client_name":"C","request_id":3,"image_data":[137,80],"image_name":"a.png",
             "text_to_embed":"hi","assigned_by_leader":1,"later":{"unknown":[1]}}}"#;
         let task = TaskId { client: "C".into(), request: 3 };
         let work =
             TaskInput { cover: Some(vec![137, 80].into()), payload: "hi".into(), is_text: true, format: Format::Raw };
         let asked = TaskRequest::Submit { task: task.clone(), fence: None, work };
-        assert_eq!(decode(text.as_bytes()), Ok((asked, JsonNames::Task(3))));
+        assert_eq!(decode(text.as_bytes()), Ok((asked, JsonReply::Task(3))));
         let text =
             r#"{"TaskRequest":{"client_name":"C","request_id":3,"secret_image_data":[1],"assigned_by_leader":1}}"#;
         let work = TaskInput { cover: None, payload: vec![1].into(), is_text: false, format: Format::Raw };
-        assert_eq!(decode(text.as_bytes()), Ok((TaskRequest::Submit { task, fence: None, work }, JsonNames::Task(3))));
+        assert_eq!(decode(text.as_bytes()), Ok((TaskRequest::Submit { task, fence: None, work }, JsonReply::Task(3))));
     }
 
     #[test]
@@ -240,19 +240,19 @@ mod tests {
             (r#"{"HistoryRemove":{"client_name":"C","request_id":1}}"#, "HistoryRemove"),
             (r#"{"Election":{"from_id":1,"priority":0.0}}"#, "Election"),
         ] {
-            assert_eq!(decode(text.as_bytes()), Ok((TaskRequest::ServerVerb(name), JsonNames::Nothing)));
+            assert_eq!(decode(text.as_bytes()), Ok((TaskRequest::ServerVerb(name), JsonReply::Nothing)));
         }
     }
 
     #[test]
     fn a_result_is_an_array_of_numbers() {
         let image: Vec<u8> = (0..=255).collect();
-        let body = encode_answer(&TaskReply::Image(image.clone().into()), JsonNames::Task(9)).expect("has words");
+        let body = encode_answer(&TaskReply::Image(image.clone().into()), JsonReply::Task(9)).expect("has words");
         let value: Value = serde_json::from_slice(&body).expect("JSON");
         let told = &value["TaskResponse"];
         let bytes: Vec<u8> = serde_json::from_value(told["encrypted_image_data"].clone()).expect("bytes");
         assert_eq!((bytes, &told["success"], &told["request_id"]), (image, &Value::Bool(true), &json!(9)));
         assert!(told["error_message"].is_null());
-        assert!(encode_answer(&TaskReply::Refused(TaskRejection::NoLeader), JsonNames::Assignment(1)).is_none());
+        assert!(encode_answer(&TaskReply::Refused(TaskRejection::NoLeader), JsonReply::Assignment(1)).is_none());
     }
 }

@@ -16,15 +16,15 @@
 //!
 //! **The steps of a task.**
 //!
-//! 1. The client requests an assignment from any server. That server checks its local history (`history`,
-//!    `history_sync`) and forwards the request to the leader (`forward`).
+//! 1. The client requests an assignment from any server. That server checks its local history (`history`)
+//!    and forwards the request to the leader.
 //! 2. The leader picks the least loaded server, based on load reports and its own assignments (`servers`).
 //! 3. The leader stores (server, epoch, attempt, hash) in one transaction (`assignment`). The election key must be
 //!    unchanged, and the task's key must be absent. The first condition is the fence: it stops a deposed leader.
-//! 4. The client sends the cover, the payload and the fencing token to the assigned server (`clients`, `frame`,
-//!    `binary`).
+//! 4. The client sends the cover, the payload and the fencing token to the assigned server
+//!    (`connections`, `frame`, `binary`).
 //! 5. The server checks token and hash against its history, and reads the map if the history is older than the
-//!    token (`tasks`). Then it queues the task (`workers`). A full server rejects the task and requests a
+//!    token. Then it queues the task (`workers`). A full server rejects the task and requests a
 //!    reassignment.
 //! 6. A worker embeds the payload, and the server returns the PNG as raw bytes.
 //! 7. The client extracts and verifies the payload, then sends an acknowledgement to any server. That server
@@ -55,39 +55,30 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `task` `request` `stats` `message` | data types: tasks, requests, statistics, messages |
-//! | `frame` `binary` `json` | wire formats |
-//! | `admission` | which connections may send requests, and which tasks they may acknowledge |
-//! | `clients` `replies` | connections: limits, timeouts, one request at a time; answers |
-//! | `component` `dispatch` | where inputs, requests and their answers go |
-//! | `servers` `assignment` | the leader's view of the servers, and its decisions |
-//! | `forward` `deadline` | requests that are forwarded to the leader, and until when they are valid |
-//! | `history` `history_sync` | the local copy of the history, updated by a watch |
-//! | `workers` `jobs` `tasks` | the queue, the work and its memory, acknowledgements |
+//! | `component` | the server: passes each input through the parts below, and makes the calls to the map |
+//! | `connections` | clients' connections: access, limits, timeouts, one request at a time |
+//! | `frame` `binary` `json` | the wire formats of clients |
+//! | `task` `request` `message` | data types: tasks and assignments; requests, replies and deadlines; messages and events |
+//! | `servers` `assignment` | the load of all servers; the leader's decisions, and the requests that wait for them |
+//! | `history` | the local copy of the open tasks, updated by a watch |
+//! | `workers` `jobs` | the queue of tasks; the work on a worker thread, and its memory |
+//! | `config` | the settings |
 //! | `task_client` | the client's state machine, without I/O |
 
-mod admission;
 mod assignment;
 pub mod binary;
-mod clients;
 mod component;
 mod config;
-mod deadline;
-mod dispatch;
-mod forward;
+mod connections;
 pub mod frame;
 mod history;
-mod history_sync;
 mod jobs;
 pub mod json;
 mod message;
-mod replies;
 mod request;
 mod servers;
-mod stats;
 mod task;
 pub mod task_client;
-mod tasks;
 #[cfg(test)]
 mod tests;
 mod workers;
@@ -98,11 +89,9 @@ pub use component::{NAME, StegoService, Timer};
 pub use config::Config;
 #[cfg(feature = "lab")]
 pub use config::Mutant;
-pub use deadline::RemoteClock;
 pub use jobs::{JobResult, StegoJob};
 pub use message::{Message, TaskAssigned, TaskDone, TaskRecorded, TaskTaken};
-pub use request::{TaskInput, TaskRejection, TaskReply, TaskRequest};
+pub use request::{RemoteClock, StegoStats, TaskInput, TaskRejection, TaskReply, TaskRequest};
 pub use servers::ServerLoad;
-pub use stats::StegoStats;
 pub use task::{Assignment, CLIENT_BYTES_MAX, FencingToken, ImageHash, OwnerHash, OwnerKey, PREFIX, TaskId};
 pub use task_client::{ClientAction, ClientEvent, TaskClient};

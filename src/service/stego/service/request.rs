@@ -1,11 +1,13 @@
 //! Client requests and their replies, independent of the client protocol.
 
-use super::stats::StegoStats;
 use super::task::{Assignment, FencingToken, ImageHash, OwnerHash, OwnerKey, TaskId};
+use crate::base::id::Incarnation;
 use crate::base::time::Time;
+use crate::component::{Reply, StreamId};
 use crate::service::stego::Format;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// A request of a client.
 ///
@@ -155,4 +157,113 @@ pub enum TaskRejection {
     /// The request is malformed.
     #[error("not understood: {0}")]
     Bad(String),
+}
+
+/// Where the answer to a request goes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ReplyRecipient {
+    Client(StreamId),
+    /// A component or a user of this node.
+    Caller(Reply<TaskRequest>),
+    /// A server that has forwarded the request, and its token.
+    Peer(Incarnation, u64),
+    /// No answer is wanted.
+    Nobody,
+}
+
+/// Statistics of one server. They are available even without a leader.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct StegoStats {
+    /// The server's id.
+    pub server: u64,
+    /// The server's name.
+    pub name: String,
+    /// The server's address for clients.
+    pub address: String,
+    /// The load score, 0 to 100; none before the first sample.
+    pub load: Option<f64>,
+    /// Tasks that run.
+    pub running: u32,
+    /// Tasks that wait for a worker.
+    pub queued: u32,
+    /// Maximum number of waiting tasks.
+    pub queued_max: u32,
+    /// Worker threads.
+    pub workers: u32,
+    /// Tasks that completed successfully.
+    pub served: u64,
+    /// Tasks that failed, for example because the payload did not fit.
+    pub failed: u64,
+    /// Tasks rejected because the queue was full.
+    pub full: u64,
+    /// Tasks rejected because of a stale fencing token or a reassignment.
+    pub fenced: u64,
+    /// Acknowledgements that this server recorded.
+    pub recorded: u64,
+    /// Tasks that this server assigned as the leader.
+    pub assigned: u64,
+    /// Tasks that this server reassigned because their server failed or was full.
+    pub reassigned: u64,
+    /// Open tasks in the history.
+    pub open: u64,
+    /// The leader's id, as known here.
+    pub leader: Option<u64>,
+    /// The leader's epoch.
+    pub epoch: Option<u64>,
+    /// Connected clients.
+    pub clients: u64,
+    /// Aborted connections, for example after a late, oversized or malformed frame.
+    pub cut: u64,
+    /// Messages that a client may not send: those of servers, and acknowledgements of other clients' tasks.
+    pub forged: u64,
+    /// Connections that were closed because the token was missing or wrong.
+    pub unauthorized: u64,
+    /// Requests that arrived after their deadline and were ignored.
+    pub late: u64,
+}
+
+/// A reading of another machine's clock, and when it arrived here.
+///
+/// A request can be stuck in a connection for minutes. When it arrives, its sender may have finished the task through
+/// another server. The clocks of two machines cannot be compared, so each request carries a deadline on the clock of
+/// its receiver, which ignores a request that arrives later.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub struct RemoteClock {
+    reading: Time,
+    arrived: Time,
+}
+
+impl RemoteClock {
+    /// Stores a reading that arrived at `now`.
+    pub fn new(reading: Time, now: Time) -> Self {
+        RemoteClock { reading, arrived: now }
+    }
+
+    /// Returns the time on the other clock after which a request has no effect, for a sender that
+    /// waits for `timeout` from `now` on.
+    ///
+    /// The reading took some time to arrive, so the deadline is earlier than the sender's own, never
+    /// later. This holds while both clocks run at the same speed.
+    pub fn deadline(&self, now: Time, timeout: Duration) -> Time {
+        self.reading + now.since(self.arrived) + timeout
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deadline_is_never_later_than_its_sender_waits() {
+        let second = Duration::from_secs(1);
+        let (reading, sent) = (Time(500), Time::ZERO + second * 70);
+        for delay in [Duration::ZERO, second, second * 5] {
+            let clock = RemoteClock::new(reading, sent + delay);
+            let asked = sent + delay + second * 10;
+            // The time on the other clock when the sender stops waiting.
+            let given_up = reading + delay + second * 10 + second * 2;
+            assert!(clock.deadline(asked, second * 2) <= given_up);
+            assert_eq!(clock.deadline(asked, second * 2) + delay, given_up);
+        }
+    }
 }

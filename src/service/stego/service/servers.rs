@@ -1,6 +1,6 @@
 //! Tracks the liveness and load of all servers, and chooses the server for the next task. This module does no I/O.
 
-use super::deadline::RemoteClock;
+use super::request::RemoteClock;
 use crate::base::id::{Incarnation, NodeId};
 use crate::base::time::Time;
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub(super) struct StegoServers {
 
 impl StegoServers {
     /// Stores a server's load report. `clock` is the time on the sender's clock, and `now` is the local time.
-    pub(super) fn hear(&mut self, incarnation: Incarnation, load: ServerLoad, clock: Time, now: Time) {
+    pub(super) fn report(&mut self, incarnation: Incarnation, load: ServerLoad, clock: Time, now: Time) {
         let newer = self.known.get(&incarnation.node).is_none_or(|known| known.incarnation <= incarnation);
         if newer {
             self.known.insert(incarnation.node, StegoServer { incarnation, load, clock: RemoteClock::new(clock, now) });
@@ -81,7 +81,7 @@ impl StegoServers {
     }
 
     /// Returns whether this incarnation's tasks must be reassigned. `led` is the time since the leader's election.
-    pub(super) fn has_fallen(&self, incarnation: Incarnation, led: Duration, unheard_after: Duration) -> bool {
+    pub(super) fn has_failed(&self, incarnation: Incarnation, led: Duration, unheard_after: Duration) -> bool {
         self.is_up(incarnation).map_or(led >= unheard_after, |up| !up)
     }
 
@@ -109,13 +109,6 @@ impl StegoServers {
     }
 }
 
-/// The epoch and start time of this node's leadership.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) struct LeaderState {
-    pub(super) epoch: crate::protocol::election::Epoch,
-    pub(super) since: Time,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -128,8 +121,8 @@ mod tests {
         Incarnation::new(NodeId(node), 1)
     }
 
-    fn hear(servers: &mut StegoServers, incarnation: Incarnation, load: ServerLoad) {
-        servers.hear(incarnation, load, Time::ZERO, Time::ZERO);
+    fn report(servers: &mut StegoServers, incarnation: Incarnation, load: ServerLoad) {
+        servers.report(incarnation, load, Time::ZERO, Time::ZERO);
     }
 
     fn chosen(servers: &StegoServers, open: &[(u64, u32)], not: Option<u64>) -> Option<u64> {
@@ -140,19 +133,19 @@ mod tests {
     #[test]
     fn a_server_without_any_room_gets_no_task_and_loses_its_own() {
         let mut servers = StegoServers::default();
-        hear(&mut servers, incarnation(1), load(0, 0, 0));
-        hear(&mut servers, incarnation(2), load(10, 10, 900));
+        report(&mut servers, incarnation(1), load(0, 0, 0));
+        report(&mut servers, incarnation(2), load(10, 10, 900));
         assert_eq!(chosen(&servers, &[], Some(2)), Some(2));
-        assert!(servers.has_fallen(incarnation(1), Duration::ZERO, Duration::MAX));
+        assert!(servers.has_failed(incarnation(1), Duration::ZERO, Duration::MAX));
     }
 
     #[test]
     fn the_least_loaded_has_the_next_task() {
         let mut servers = StegoServers::default();
         assert_eq!(chosen(&servers, &[], None), None);
-        hear(&mut servers, incarnation(1), load(0, 10, 253));
-        hear(&mut servers, incarnation(2), load(0, 10, 187));
-        hear(&mut servers, incarnation(3), load(0, 10, 421));
+        report(&mut servers, incarnation(1), load(0, 10, 253));
+        report(&mut servers, incarnation(2), load(0, 10, 187));
+        report(&mut servers, incarnation(3), load(0, 10, 421));
         assert_eq!(chosen(&servers, &[], None), Some(2), "the documents' example");
         assert_eq!(chosen(&servers, &[], Some(2)), Some(1), "a server that was full is the last choice");
         assert_eq!(chosen(&servers, &[(2, 3)], None), Some(1), "what was just assigned counts");
@@ -165,29 +158,29 @@ mod tests {
     #[test]
     fn a_burst_is_spread_and_a_full_server_passed_over() {
         let mut servers = StegoServers::default();
-        (1..=3).for_each(|node| hear(&mut servers, incarnation(node), load(0, 20, 100)));
+        (1..=3).for_each(|node| report(&mut servers, incarnation(node), load(0, 20, 100)));
         let mut open = [(1, 0), (2, 0), (3, 0)];
         for _ in 0..60 {
             let node = chosen(&servers, &open, None).expect("three are up");
             open[node as usize - 1].1 += 1;
         }
         assert_eq!(open, [(1, 20), (2, 20), (3, 20)]);
-        hear(&mut servers, incarnation(1), load(20, 20, 0));
+        report(&mut servers, incarnation(1), load(20, 20, 0));
         assert_eq!(chosen(&servers, &[(2, 19), (3, 20)], None), Some(2), "1 is full, whatever its score");
     }
 
     #[test]
     fn an_incarnation_that_is_over_has_fallen_and_one_not_yet_heard_is_waited_for() {
         let (mut servers, wait) = (StegoServers::default(), Duration::from_secs(2));
-        assert!(!servers.has_fallen(incarnation(1), Duration::from_secs(1), wait));
-        assert!(servers.has_fallen(incarnation(1), wait, wait));
-        hear(&mut servers, incarnation(1), load(0, 1, 0));
-        assert!(!servers.has_fallen(incarnation(1), wait, wait));
+        assert!(!servers.has_failed(incarnation(1), Duration::from_secs(1), wait));
+        assert!(servers.has_failed(incarnation(1), wait, wait));
+        report(&mut servers, incarnation(1), load(0, 1, 0));
+        assert!(!servers.has_failed(incarnation(1), wait, wait));
         servers.ended(incarnation(1));
-        assert!(servers.has_fallen(incarnation(1), Duration::ZERO, wait));
+        assert!(servers.has_failed(incarnation(1), Duration::ZERO, wait));
         let next = Incarnation::new(NodeId(1), 2);
-        hear(&mut servers, next, load(0, 1, 0));
-        assert!(servers.has_fallen(incarnation(1), Duration::ZERO, wait), "a restart loses the server's tasks");
+        report(&mut servers, next, load(0, 1, 0));
+        assert!(servers.has_failed(incarnation(1), Duration::ZERO, wait), "a restart loses the server's tasks");
         assert_eq!(servers.is_up(next), Some(true));
     }
 }

@@ -28,7 +28,7 @@ impl fmt::Display for TaskId {
 
 impl TaskId {
     /// Returns whether the client's name has a valid length.
-    pub fn is_sound(&self) -> bool {
+    pub fn has_valid_name(&self) -> bool {
         !self.client.is_empty() && self.client.len() <= CLIENT_BYTES_MAX
     }
 
@@ -41,7 +41,7 @@ impl TaskId {
     pub(super) fn of_key(key: &[u8]) -> Option<Self> {
         let (request, client) = key.strip_prefix(PREFIX)?.split_first_chunk()?;
         let client = String::from_utf8(client.to_vec()).ok()?;
-        Some(TaskId { client, request: u64::from_be_bytes(*request) }).filter(TaskId::is_sound)
+        Some(TaskId { client, request: u64::from_be_bytes(*request) }).filter(TaskId::has_valid_name)
     }
 }
 
@@ -116,7 +116,7 @@ impl Assignment {
     }
 
     /// Returns whether both image hashes are known and differ.
-    pub(super) fn is_of_other(&self, image: Option<&ImageHash>) -> bool {
+    pub(super) fn has_other_image(&self, image: Option<&ImageHash>) -> bool {
         matches!((&self.image, image), (Some(mine), Some(theirs)) if mine != theirs)
     }
 }
@@ -151,8 +151,8 @@ mod tests {
     #[test]
     fn a_task_of_a_nameless_or_long_named_client_is_none() {
         let named = |client: String| TaskId { client, request: 1 };
-        assert!(!named(String::new()).is_sound());
-        assert!(!named("x".repeat(CLIENT_BYTES_MAX + 1)).is_sound());
-        assert!(named("x".repeat(CLIENT_BYTES_MAX)).is_sound());
+        assert!(!named(String::new()).has_valid_name());
+        assert!(!named("x".repeat(CLIENT_BYTES_MAX + 1)).has_valid_name());
+        assert!(named("x".repeat(CLIENT_BYTES_MAX)).has_valid_name());
     }
 }

@@ -167,11 +167,10 @@ impl TaskClient {
             }
 
             (TaskClientState::Poll { last, .. }, ClientEvent::Waited) => self.poll(last, 0, false),
-            (TaskClientState::Poll { last, asked, had }, ClientEvent::Answer(TaskReply::Assigned(now))) => {
+            (TaskClientState::Poll { last, asked, .. }, ClientEvent::Answer(TaskReply::Assigned(now))) => {
                 if now.fence() != last.fence() {
                     return self.submit(now);
                 }
-                let _ = had;
                 self.poll(last, asked + 1, true)
             }
             (TaskClientState::Poll { last, asked, had }, _) => self.poll(last, asked + 1, had),
@@ -302,7 +301,7 @@ mod tests {
     use crate::protocol::election::Epoch;
     use crate::service::stego::Format;
 
-    fn errand() -> TaskClient {
+    fn client() -> TaskClient {
         let task = TaskId { client: "c".into(), request: 1 };
         let work = TaskInput { cover: Some("cover".into()), payload: "p".into(), is_text: true, format: Format::Raw };
         TaskClient::new(
@@ -337,71 +336,71 @@ mod tests {
 
     #[test]
     fn straight_on_it_is_assigned_done_and_acknowledged() {
-        let mut errand = errand();
-        let step = errand.begin();
+        let mut client = client();
+        let step = client.begin();
         assert!(matches!(asks(&step), ("a", TaskRequest::Assign { refused: None, .. })));
-        let step = errand.handle(ClientEvent::Answer(at("b", 1)));
+        let step = client.handle(ClientEvent::Answer(at("b", 1)));
         assert!(matches!(asks(&step), ("b", TaskRequest::Submit { .. })));
         assert_eq!(
-            errand.handle(ClientEvent::Answer(TaskReply::Image("png".into()))),
+            client.handle(ClientEvent::Answer(TaskReply::Image("png".into()))),
             ClientAction::Look("png".into())
         );
-        let step = errand.handle(ClientEvent::Good);
+        let step = client.handle(ClientEvent::Good);
         assert!(matches!(asks(&step), ("b", TaskRequest::Ack { .. })));
-        assert_eq!(errand.handle(ClientEvent::Answer(TaskReply::Acked(true))), ClientAction::Done);
-        assert_eq!((errand.retries, errand.server.as_deref()), (0, Some("b")));
+        assert_eq!(client.handle(ClientEvent::Answer(TaskReply::Acked(true))), ClientAction::Done);
+        assert_eq!((client.retries, client.server.as_deref()), (0, Some("b")));
     }
 
     #[test]
     fn after_a_fall_it_polls_and_takes_the_next_server() {
-        let mut errand = errand();
-        errand.begin();
-        errand.handle(ClientEvent::Answer(at("b", 1)));
-        let step = errand.handle(ClientEvent::Broken);
+        let mut client = client();
+        client.begin();
+        client.handle(ClientEvent::Answer(at("b", 1)));
+        let step = client.handle(ClientEvent::Broken);
         assert!(matches!(asks(&step), ("b", TaskRequest::Where { .. })));
-        assert!(matches!(asks(&errand.handle(ClientEvent::Broken)), ("c", TaskRequest::Where { .. })));
-        let step = errand.handle(ClientEvent::Answer(at("b", 1)));
+        assert!(matches!(asks(&client.handle(ClientEvent::Broken)), ("c", TaskRequest::Where { .. })));
+        let step = client.handle(ClientEvent::Answer(at("b", 1)));
         assert!(matches!(asks(&step), ("a", TaskRequest::Where { .. })), "the same: the others may know more");
-        assert_eq!(errand.handle(ClientEvent::Answer(at("b", 1))), ClientAction::Wait(RetryIntervals::default().poll));
-        let step = errand.handle(ClientEvent::Waited);
+        assert_eq!(client.handle(ClientEvent::Answer(at("b", 1))), ClientAction::Wait(RetryIntervals::default().poll));
+        let step = client.handle(ClientEvent::Waited);
         assert!(matches!(asks(&step), ("b", TaskRequest::Where { .. })));
-        let step = errand.handle(ClientEvent::Answer(at("c", 2)));
+        let step = client.handle(ClientEvent::Answer(at("c", 2)));
         assert!(matches!(asks(&step), ("c", TaskRequest::Submit { fence: Some(fence), .. }) if fence.attempt == 2));
     }
 
     #[test]
     fn ten_times_the_same_and_it_is_tried_again() {
-        let mut errand = errand();
-        errand.begin();
-        errand.handle(ClientEvent::Answer(at("b", 1)));
-        let mut step = errand.handle(ClientEvent::Broken);
+        let mut client = client();
+        client.begin();
+        client.handle(ClientEvent::Answer(at("b", 1)));
+        let mut step = client.handle(ClientEvent::Broken);
         for _ in 1..SAME_MAX {
             for _ in 0..3 {
                 assert!(matches!(asks(&step), (_, TaskRequest::Where { .. })));
-                step = errand.handle(ClientEvent::Answer(at("b", 1)));
+                step = client.handle(ClientEvent::Answer(at("b", 1)));
             }
             assert_eq!(step, ClientAction::Wait(RetryIntervals::default().poll));
-            step = errand.handle(ClientEvent::Waited);
+            step = client.handle(ClientEvent::Waited);
         }
         for _ in 0..3 {
-            step = errand.handle(ClientEvent::Answer(at("b", 1)));
+            step = client.handle(ClientEvent::Answer(at("b", 1)));
         }
         assert!(matches!(asks(&step), ("b", TaskRequest::Submit { .. })));
     }
 
     #[test]
     fn a_full_server_is_named_to_the_leader_and_a_failure_is_final() {
-        let mut errand = errand();
-        errand.begin();
-        errand.handle(ClientEvent::Answer(at("b", 3)));
-        assert!(matches!(errand.handle(ClientEvent::Answer(TaskReply::Full)), ClientAction::Wait(_)));
-        let step = errand.handle(ClientEvent::Waited);
+        let mut client = client();
+        client.begin();
+        client.handle(ClientEvent::Answer(at("b", 3)));
+        assert!(matches!(client.handle(ClientEvent::Answer(TaskReply::Full)), ClientAction::Wait(_)));
+        let step = client.handle(ClientEvent::Waited);
         assert!(matches!(asks(&step), (_, TaskRequest::Assign { refused: Some(3), .. })));
-        errand.handle(ClientEvent::Answer(at("c", 4)));
-        let step = errand.handle(ClientEvent::Answer(TaskReply::Failed("does not fit".into())));
+        client.handle(ClientEvent::Answer(at("c", 4)));
+        let step = client.handle(ClientEvent::Answer(TaskReply::Failed("does not fit".into())));
         assert!(matches!(asks(&step), (_, TaskRequest::Ack { .. })), "the task is over, and leaves the history");
         assert_eq!(
-            errand.handle(ClientEvent::Answer(TaskReply::Acked(true))),
+            client.handle(ClientEvent::Answer(TaskReply::Acked(true))),
             ClientAction::Failed("does not fit".into())
         );
     }

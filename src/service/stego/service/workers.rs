@@ -3,9 +3,8 @@
 //! A job that finds no memory waits until another job has ended. Meanwhile no new job starts, so a large
 //! image is not overtaken for ever by small ones.
 
-use super::dispatch::ReplyRecipient;
 use super::jobs::StegoJob;
-use super::request::{TaskInput, TaskRejection};
+use super::request::{ReplyRecipient, TaskInput, TaskRejection};
 use super::task::{ImageHash, TaskId};
 use crate::component::{StreamId, Token};
 use std::collections::{BTreeMap, VecDeque};
@@ -112,6 +111,7 @@ impl Workers {
         }
     }
 
+    /// Notes a job that decodes a message of this connection.
     pub(super) fn reads(&mut self, token: Token, stream: StreamId) {
         self.reading.insert(token, stream);
     }
@@ -121,6 +121,7 @@ impl Workers {
         self.reading.remove(&token)
     }
 
+    /// Notes a job that embeds a payload.
     pub(super) fn runs(&mut self, token: Token, running: RunningTask) {
         self.running.insert(token, running);
     }
@@ -156,7 +157,7 @@ impl Workers {
     }
 
     /// Removes a queued task whose attempt is lower than `before`, because the task was reassigned.
-    pub(super) fn take_out(&mut self, task: &TaskId, before: u32) -> Option<QueuedTask> {
+    pub(super) fn remove_reassigned(&mut self, task: &TaskId, before: u32) -> Option<QueuedTask> {
         let at = self.queue.iter().position(|queued| queued.task == *task && queued.attempt < before)?;
         self.queue.remove(at)
     }
