@@ -108,7 +108,7 @@ pub(super) fn open(source: &mut Source<'_>) -> Result<BoxHeader, Error> {
     const NONE: Error =
         Error::NothingFound("the image has no boxed header, and the raw format is read only if it is named");
     let colours = source.colours;
-    let most = source.most;
+    let carriers_max = source.carriers_max;
     let carriers = source.first(HEADER)?;
     if carriers.len() < HEADER {
         return Err(NONE);
@@ -129,7 +129,7 @@ pub(super) fn open(source: &mut Source<'_>) -> Result<BoxHeader, Error> {
     let (bits, channels) = (Bits::new(header[6]), Channels::from_bits(header[7]));
     let (bits, channels) = bits.zip(channels).ok_or(Error::Damaged("its header has invalid values"))?;
     let length = number(28, 32) as usize;
-    if length > capacity(most, colours, bits, channels) {
+    if length > capacity(carriers_max, colours, bits, channels) {
         return Err(Error::Damaged("its length exceeds the capacity; perhaps the image was cropped or scaled"));
     }
     let set = header[20..28].first_chunk().copied().unwrap_or_default();

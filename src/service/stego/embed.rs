@@ -84,7 +84,8 @@ fn prepare(bytes: &[u8], options: &EmbedOptions) -> Result<PreparedCover, Error>
         cover = PreparedCover::new(cover, CarrierView::Raw).wiped().cover;
     }
     let mut native = PreparedCover::new(cover, CarrierView::Native).wiped();
-    // Only now, because an earlier raw payload also lies in transparent pixels, and is recognised only as a whole.
+    // This must follow the wiping: an earlier raw payload also lies in transparent pixels, and is recognised only while
+    // it is whole.
     if native.cover.clear_transparent_pixels() {
         native.cover.notes.push("the colours below its transparent pixels were removed");
     }
@@ -104,7 +105,8 @@ impl PreparedCover {
         PreparedCover { cover, carriers, view }
     }
 
-    /// An earlier payload could be extracted instead of the new one, or stay readable beside a sealed one.
+    /// Overwrites an earlier payload with noise. It could otherwise be extracted instead of the new one, or stay
+    /// readable beside a sealed one.
     fn wiped(mut self) -> Self {
         let (layout, pixels) = (self.cover.layout, &mut self.cover.pixels);
         let (carriers, is_raw) =

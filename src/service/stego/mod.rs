@@ -1,6 +1,8 @@
-//! Steganography: a *payload* is *embedded* into a *cover* image and *extracted*
-//! again. The functions work on bytes and have no access to files, clocks or their own randomness. So the
-//! command line, the service and the simulator all use the same code.
+//! Steganography: hides a *payload* in the lowest bits of a *cover* image, and extracts it again. A sample whose low
+//! bits can hold payload is a *carrier*.
+//!
+//! The functions of this library work on bytes, and use no files, clocks or randomness of their own. So the CLI, the
+//! service and the simulator all run the same code.
 //!
 //! | format | purpose | visible to a third party |
 //! |---|---|---|
@@ -8,22 +10,25 @@
 //! | [`Format::Boxed`] | default: any depth, 1 to 4 bits, chosen channels, checked header, tag | header and payload |
 //! | [`Format::Sealed`] | encryption with a password | noise, as in a cover's own low bits |
 //!
-//! Guarantee: `extract(embed(x)) == x` for every readable cover and every payload that fits, as long as the
+//! **Guarantee.** `extract(embed(x)) == x` for every readable cover and every payload that fits, as long as the
 //! image's samples are unchanged. An oversized payload is rejected with the needed and the available size, and
 //! nothing is written. `boxed` and `sealed` detect all damage unless their 128-bit tag is forged; `raw` has no
 //! integrity check. A length read from an image is checked against the image's capacity before memory is allocated.
 //!
 //! | file | contents |
 //! |---|---|
-//! | `cover/` | image decoding within limits, and encoding |
-//! | `transparency` | removes the colours of erased pixels |
-//! | `memory` | one memory budget for all pictures that a server processes |
-//! | `source` | the carriers of an image, decoded row by row on demand |
-//! | `payload` | payloads, their compression, their parts over several covers |
+//! | `embed`, `extract` | the entry points |
 //! | `raw`, `boxed`, `sealed` | the formats |
-//! | `session`, `positions` | keys from a password; the keyed order of positions |
-//! | `service/` | the fault-tolerant service: servers that embed payloads for clients |
-//! | `report`, `detect` | statistical detectability of a finished image |
+//! | `payload` | payloads, their compression, and their parts in several covers |
+//! | `session` | keys from a password |
+//! | `source` | the carriers of an image, decoded row by row on demand |
+//! | `cover/` | decodes images within limits, and encodes them |
+//! | `image_file/` | what decoders do not tell: whether a file is complete, where its pixels end, its orientation |
+//! | `converter` | runs `heif-convert` for HEIC and AVIF; the only part of the library that does I/O |
+//! | `report` | how detectable the payload of a finished image is |
+//! | `service/` | the fault-tolerant service, whose servers embed payloads for clients |
+//! | `memory` | one memory budget for all images that a server processes |
+//! | `api/` | adds the service to a node; its client |
 //!
 //! ```
 //! use nodewright::stego;
@@ -43,7 +48,6 @@ pub mod api;
 mod boxed;
 pub(crate) mod converter;
 mod cover;
-mod detect;
 mod embed;
 mod error;
 mod extract;
@@ -53,7 +57,6 @@ pub(crate) mod image_file;
 #[cfg(feature = "stego_service")]
 mod memory;
 mod payload;
-mod positions;
 mod raw;
 mod report;
 mod sealed;
@@ -63,12 +66,10 @@ mod session;
 mod source;
 #[cfg(test)]
 mod tests;
-mod transparency;
 
 #[cfg(feature = "cli")]
 pub(crate) use cover::is_lossy;
 pub use cover::{ColourChunks, Cover, ImageLimits, Output};
-pub use detect::Detection;
 #[cfg(feature = "cli")]
 pub(crate) use embed::is_mostly_transparent;
 #[cfg(all(feature = "cli", feature = "stego_service"))]
@@ -81,7 +82,7 @@ pub use memory::{MemoryBudget, NoMemory, Reservation};
 #[cfg(feature = "cli")]
 pub(crate) use payload::PARTS_MISSING;
 pub use payload::Payload;
-pub use report::{ImageReport, changed_bits, report};
+pub use report::{Detection, ImageReport, changed_bits, report};
 pub use session::{Cost, PasswordSession};
 
 /// Fills a buffer with cryptographically secure random bytes; provided by the caller.

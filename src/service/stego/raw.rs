@@ -21,7 +21,8 @@ pub(super) fn encode(payload: &[u8], carriers: usize) -> Result<Vec<u8>, Error> 
     Ok([&length.to_be_bytes(), payload].concat())
 }
 
-/// Overwrites a text in these carriers with noise. Returns whether there was one. Any image may seem to hold other bytes.
+/// Overwrites a raw payload with noise if it is a text, and returns whether there was one. Other bytes are left alone,
+/// because the low bits of any image can look like a raw payload.
 pub(super) fn wipe_text(carriers: &mut [u8]) -> bool {
     let Some((head, rest)) = carriers.split_at_checked(LENGTH_BYTES * 8) else { return false };
     let mut length = [0; LENGTH_BYTES];
@@ -57,7 +58,7 @@ pub(super) fn read(source: &mut Source<'_>) -> Result<Vec<u8>, Error> {
 
 /// Reads the length from the first 32 bits, and checks it against the image's capacity.
 pub(super) fn declared(source: &mut Source<'_>) -> Result<usize, Error> {
-    let most = capacity(source.most);
+    let length_max = capacity(source.carriers_max);
     let carriers = source.first(LENGTH_BYTES * 8)?;
     if carriers.len() < LENGTH_BYTES * 8 {
         return Err(Error::NothingFound("the image is too small to hold a length"));
@@ -65,7 +66,7 @@ pub(super) fn declared(source: &mut Source<'_>) -> Result<usize, Error> {
     let mut length = [0; LENGTH_BYTES];
     lsb::extract(carriers, &mut length, Bits::ONE);
     let length = u32::from_be_bytes(length) as usize;
-    if length > most {
+    if length > length_max {
         return Err(Error::NothingFound("the first 32 bits are not a length that fits into the image"));
     }
     Ok(length)

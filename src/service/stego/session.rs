@@ -12,7 +12,7 @@ use unicode_normalization::UnicodeNormalization;
 use zeroize::Zeroizing;
 
 /// Maximum number of cached keys per session; the oldest key is evicted first.
-const KEPT_MAX: usize = 16;
+const CACHED_KEYS_MAX: usize = 16;
 
 /// The key derivation cost, stored in two bytes of the image. All values below 240 mean the default, so the bytes
 /// look random and do not reveal that a payload is present.
@@ -49,7 +49,7 @@ impl Cost {
 }
 
 /// Size in bytes of the salt, the nonce and the cost at the start of an image.
-pub(super) const OPENING_BYTES: usize = 34;
+pub(super) const PREAMBLE_BYTES: usize = 34;
 
 /// A derived key with its derivation parameters.
 struct CachedKey {
@@ -66,13 +66,13 @@ pub struct PasswordSession {
     /// The byte sequences that stand for the password. The first one seals; all are tried for opening.
     forms: Vec<Zeroizing<Vec<u8>>>,
     cost: Cost,
-    writes_under: Option<[u8; 16]>,
-    kept: Vec<CachedKey>,
+    write_salt: Option<[u8; 16]>,
+    cached: Vec<CachedKey>,
 }
 
 impl std::fmt::Debug for PasswordSession {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Session").field("keys", &self.kept.len()).finish_non_exhaustive()
+        f.debug_struct("Session").field("keys", &self.cached.len()).finish_non_exhaustive()
     }
 }
 
@@ -96,7 +96,7 @@ impl PasswordSession {
             return Err(Error::Options("the password is empty"));
         }
         let mut session =
-            PasswordSession { forms: Vec::new(), cost: Cost::DEFAULT, writes_under: None, kept: Vec::new() };
+            PasswordSession { forms: Vec::new(), cost: Cost::DEFAULT, write_salt: None, cached: Vec::new() };
         if let Ok(text) = std::str::from_utf8(&password) {
             session.also_open_with(text.nfc().collect::<String>().into());
             session.also_open_with(text.nfd().collect::<String>().into());
@@ -125,32 +125,33 @@ impl PasswordSession {
         PasswordSession { cost, ..self }
     }
 
-    /// A new image's opening bytes, and its keys.
-    pub(super) fn begin(&mut self, random: RandomSource<'_>) -> Result<([u8; OPENING_BYTES], ImageKeys), Error> {
-        let mut opening = [0; OPENING_BYTES];
-        random(&mut opening[..32]);
-        let fresh = opening.first_chunk::<16>().copied().unwrap_or_default();
-        let salt = *self.writes_under.get_or_insert(fresh);
-        opening[..16].copy_from_slice(&salt);
-        opening[32..].copy_from_slice(&self.cost.bytes(random));
-        let keys = self.keys(&opening, 0)?;
-        Ok((opening, keys))
+    /// Returns the preamble and the keys for a new image.
+    pub(super) fn begin(&mut self, random: RandomSource<'_>) -> Result<([u8; PREAMBLE_BYTES], ImageKeys), Error> {
+        let mut preamble = [0; PREAMBLE_BYTES];
+        random(&mut preamble[..32]);
+        let fresh = preamble.first_chunk::<16>().copied().unwrap_or_default();
+        let salt = *self.write_salt.get_or_insert(fresh);
+        preamble[..16].copy_from_slice(&salt);
+        preamble[32..].copy_from_slice(&self.cost.bytes(random));
+        let keys = self.keys(&preamble, 0)?;
+        Ok((preamble, keys))
     }
 
-    /// Derives the keys of an image from its opening bytes and one form of the password.
+    /// Derives the keys of an image from its preamble and one form of the password.
     ///
     /// # Errors
     /// [`Error::Sealed`] if the cost exceeds the limit; this is checked before the derivation.
-    pub(super) fn keys(&mut self, opening: &[u8; OPENING_BYTES], form: usize) -> Result<ImageKeys, Error> {
-        let salt = opening.first_chunk::<16>().copied().unwrap_or_default();
-        let cost = Cost { memory: opening[32], passes: opening[33] };
+    pub(super) fn keys(&mut self, preamble: &[u8; PREAMBLE_BYTES], form: usize) -> Result<ImageKeys, Error> {
+        let salt = preamble.first_chunk::<16>().copied().unwrap_or_default();
+        let cost = Cost { memory: preamble[32], passes: preamble[33] };
         let (memory, passes) = (cost.memory_mib(), cost.passes());
         if memory > Cost::MEMORY_MIB_MAX || passes > Cost::PASSES_MAX {
             return Err(Error::Sealed);
         }
-        let same =
-            |kept: &CachedKey| (kept.form, kept.salt, kept.memory_mib, kept.passes) == (form, salt, memory, passes);
-        let known = self.kept.iter().position(same);
+        let same = |cached: &CachedKey| {
+            (cached.form, cached.salt, cached.memory_mib, cached.passes) == (form, salt, memory, passes)
+        };
+        let known = self.cached.iter().position(same);
         let at = match known {
             Some(at) => at,
             None => {
@@ -158,14 +159,14 @@ impl PasswordSession {
                 let mut master = Zeroizing::new([0; 32]);
                 let argon = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
                 argon.hash_password_into(&self.forms[form], &salt, &mut *master).map_err(|_| Error::Sealed)?;
-                if self.kept.len() == KEPT_MAX {
-                    self.kept.remove(0);
+                if self.cached.len() == CACHED_KEYS_MAX {
+                    self.cached.remove(0);
                 }
-                self.kept.push(CachedKey { form, salt, memory_mib: memory, passes, master });
-                self.kept.len() - 1
+                self.cached.push(CachedKey { form, salt, memory_mib: memory, passes, master });
+                self.cached.len() - 1
             }
         };
-        let hkdf = Hkdf::<Sha256>::new(Some(&opening[16..32]), &*self.kept[at].master);
+        let hkdf = Hkdf::<Sha256>::new(Some(&preamble[16..32]), &*self.cached[at].master);
         let expand = |info: &str, out: &mut [u8]| {
             let info = format!("nodewright stego sealed 1 {info}");
             hkdf.expand(info.as_bytes(), out).map_err(|_| Error::Sealed)

@@ -19,7 +19,7 @@ pub(super) struct Source<'a> {
     view: CarrierView,
     carriers: Vec<u8>,
     /// Upper bound of the number of carriers in the image.
-    pub(super) most: usize,
+    pub(super) carriers_max: usize,
     /// Number of colour channels per pixel.
     pub(super) colours: usize,
     pub(super) rows_read: u32,
@@ -42,8 +42,15 @@ impl<'a> Source<'a> {
                 let rows = PngRows::open(bytes, limits, true)?;
                 if rows.is_in_order() {
                     let (pixels, colours) = (rows.width as usize * rows.height as usize, view.colours(rows.layout));
-                    let most = pixels * colours;
-                    return Ok(Source { rows: Some(rows), view, carriers: Vec::new(), most, colours, rows_read: 0 });
+                    let carriers_max = pixels * colours;
+                    return Ok(Source {
+                        rows: Some(rows),
+                        view,
+                        carriers: Vec::new(),
+                        carriers_max,
+                        colours,
+                        rows_read: 0,
+                    });
                 }
             }
             CoverFormat::Lossless(_) => {}
@@ -52,7 +59,7 @@ impl<'a> Source<'a> {
         let colours = view.colours(cover.layout);
         let mut carriers = Vec::new();
         view.gather(cover.layout, &cover.pixels, &mut carriers);
-        Ok(Source { rows: None, view, most: carriers.len(), carriers, colours, rows_read: cover.height })
+        Ok(Source { rows: None, view, carriers_max: carriers.len(), carriers, colours, rows_read: cover.height })
     }
 
     /// The first `count` carriers, or all if there are fewer.

@@ -1,19 +1,20 @@
 //! Decodes images within limits, keeps their native samples, and encodes them losslessly.
 
-mod colour;
-mod orient;
 mod other;
 mod png;
 #[cfg(feature = "sharing")]
 mod reduced;
 
-pub(super) use self::png::PngRows;
-pub use colour::ColourChunks;
-
 use super::Error;
 use super::image_file::{self, FileFault};
 use crate::base::lsb::Layout;
 use std::borrow::Cow;
+
+pub(super) use self::png::PngRows;
+
+const SRGB_GAMMA: u32 = 45_455;
+const SRGB_CHROMATICITIES: [u32; 8] = [31_270, 32_900, 64_000, 33_000, 30_000, 60_000, 15_000, 6_000];
+const SRGB_CODE_POINTS: [u8; 4] = [1, 13, 0, 1];
 
 /// Size limits for images. The header is checked before memory for the pixels is allocated.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -80,65 +81,6 @@ pub struct Cover {
     pub notes: Vec<&'static str>,
 }
 
-/// The file format, detected from the first bytes.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum CoverFormat {
-    Png,
-    /// A format that destroys the least significant bits.
-    Lossy(&'static str),
-    Lossless(image::ImageFormat),
-}
-
-impl CoverFormat {
-    pub(super) fn of(bytes: &[u8]) -> Result<CoverFormat, Error> {
-        use image::ImageFormat;
-        if bytes.starts_with(b"\x89PNG\r\n\x1a\n") {
-            return Ok(CoverFormat::Png);
-        }
-        match image::guess_format(bytes) {
-            Ok(ImageFormat::Jpeg) => Ok(CoverFormat::Lossy("JPEG")),
-            Ok(ImageFormat::WebP) if is_lossy_webp(bytes) => Ok(CoverFormat::Lossy("lossy WebP")),
-            Ok(format @ (ImageFormat::WebP | ImageFormat::Bmp | ImageFormat::Gif | ImageFormat::Tiff)) => {
-                Ok(CoverFormat::Lossless(format))
-            }
-            _ if image_file::tiff::is_rare(bytes) => Err(Error::Unusable(FileFault::RareTiff.to_string())),
-            _ => Err(Error::NotAnImage),
-        }
-    }
-}
-
-/// Adds the end mark to a complete PNG or GIF file, because their decoders fail without it.
-pub(super) fn for_decoder<'a>(bytes: &'a [u8], limits: &ImageLimits) -> Cow<'a, [u8]> {
-    let may_lack_mark = match CoverFormat::of(bytes) {
-        Ok(CoverFormat::Png) => !bytes.ends_with(image_file::png::END_MARK),
-        format => format == Ok(CoverFormat::Lossless(image::ImageFormat::Gif)),
-    };
-    let marked =
-        (may_lack_mark && Cover::decoded_bytes(bytes, limits).is_ok()).then(|| image_file::with_end_mark(bytes));
-    marked.and_then(Result::ok).unwrap_or(bytes.into())
-}
-
-/// Returns whether the format of a file destroys each payload.
-#[cfg(feature = "cli")]
-pub(crate) fn is_lossy(bytes: &[u8]) -> bool {
-    matches!(CoverFormat::of(bytes), Ok(CoverFormat::Lossy(_)))
-}
-
-/// Walks the chunks of a RIFF file to the first that holds an image.
-fn is_lossy_webp(bytes: &[u8]) -> bool {
-    let mut rest = bytes.get(12..).unwrap_or_default();
-    while let Some(([a, b, c, d, length @ ..], body)) = rest.split_first_chunk::<8>() {
-        match &[*a, *b, *c, *d] {
-            b"VP8 " => return true,
-            b"VP8L" => return false,
-            _ => {}
-        }
-        let length = u32::from_le_bytes(*length) as usize;
-        rest = body.get(length.saturating_add(length & 1)..).unwrap_or_default();
-    }
-    false
-}
-
 impl Cover {
     /// A plain image of 8-bit red, green, blue.
     ///
@@ -158,13 +100,14 @@ impl Cover {
     /// and [`Error::Animated`] unless `first_frame` is set.
     pub fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<Cover, Error> {
         let (mut cover, orientation) = Cover::read_as_stored(bytes, limits, first_frame)?;
-        if orient::apply(&mut cover, orientation) {
+        if turn_upright(&mut cover, orientation) {
             cover.notes.push("it was turned upright according to its EXIF orientation");
         }
         Ok(cover)
     }
 
-    /// Like [`Cover::read`], but refuses a preview, and a JPEG file whose missing pixels the decoder would invent.
+    /// Like [`Cover::read`], but also refuses a file whose first image is only a preview, and a truncated JPEG file.
+    /// The decoder would accept the latter, and invent the missing pixels.
     pub(super) fn read_whole(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<Cover, Error> {
         image_file::tiff::check_first_image(bytes).map_err(|fault| Error::Unusable(fault.to_string()))?;
         Cover::decoded_bytes(bytes, limits)?;
@@ -218,6 +161,26 @@ impl Cover {
         }
     }
 
+    /// Makes the fully transparent pixels black, and returns whether one has changed. The picture looks the same.
+    ///
+    /// An image editor erases by making pixels transparent, and usually keeps their colours. Whoever gets such a file
+    /// could remove the transparency, and see what was erased.
+    pub(crate) fn clear_transparent_pixels(&mut self) -> bool {
+        if !self.layout.alpha {
+            return false;
+        }
+        let (pixel_bytes, alpha_at) = (self.layout.pixel_bytes(), self.layout.colours * self.layout.sample_bytes);
+        let mut has_changed = false;
+        for pixel in self.pixels.chunks_exact_mut(pixel_bytes) {
+            let (colours, alpha) = pixel.split_at_mut(alpha_at);
+            if alpha.iter().all(|byte| *byte == 0) && colours.iter().any(|byte| *byte != 0) {
+                colours.fill(0);
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
     /// Converts to 8-bit RGB as existing programs do: repeats gray three times, rounds 16 bits to 8, and keeps alpha.
     pub(crate) fn into_rgb8(self) -> Cover {
         let Cover { width, height, layout, pixels, mut colour, mut notes } = self;
@@ -239,6 +202,106 @@ impl Cover {
     }
 }
 
+/// The colour space metadata of an image. It is copied from the cover to the result but never applied, because a colour
+/// transform would corrupt the payload.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ColourChunks {
+    /// Gamma, times 100,000.
+    pub gamma: Option<u32>,
+    /// White, red, green, blue, x and y each, times 100,000.
+    pub chromaticities: Option<[u32; 8]>,
+    /// sRGB, with its rendering intent 0 to 3.
+    pub srgb: Option<u8>,
+    /// An ICC profile.
+    pub icc: Option<Vec<u8>>,
+    /// Coding-independent code points: primaries, transfer, matrix, full range.
+    pub code_points: Option<[u8; 4]>,
+}
+
+impl ColourChunks {
+    /// Returns whether a format that has only ICC profiles would show other colours.
+    pub(super) fn needs_png(&self) -> bool {
+        let differs = |number: u32, usual: u32| number.abs_diff(usual) > 1000;
+        let has_own_numbers: bool = self.gamma.is_some_and(|gamma| differs(gamma, SRGB_GAMMA))
+            || self.chromaticities.iter().flatten().zip(SRGB_CHROMATICITIES).any(|(it, usual)| differs(*it, usual));
+        self.code_points.is_some_and(|points| points != SRGB_CODE_POINTS)
+            || has_own_numbers && self.icc.is_none() && self.srgb.is_none()
+    }
+
+    /// Drops an ICC profile whose colour space differs from the image's, and adds a note.
+    fn fitting(mut self, colours: usize, notes: &mut Vec<&'static str>) -> Self {
+        let fits = match self.icc.as_ref().and_then(|icc| icc.get(16..20)) {
+            Some(space) => space == if colours == 1 { b"GRAY" } else { b"RGB " },
+            None => self.icc.is_none(),
+        };
+        if !fits {
+            self.icc = None;
+            notes.push("its colour profile is for another colour space and was left out");
+        }
+        self
+    }
+}
+
+/// The file format, detected from the first bytes.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum CoverFormat {
+    Png,
+    /// A format that destroys the least significant bits.
+    Lossy(&'static str),
+    Lossless(image::ImageFormat),
+}
+
+impl CoverFormat {
+    pub(super) fn of(bytes: &[u8]) -> Result<CoverFormat, Error> {
+        use image::ImageFormat;
+        if bytes.starts_with(b"\x89PNG\r\n\x1a\n") {
+            return Ok(CoverFormat::Png);
+        }
+        match image::guess_format(bytes) {
+            Ok(ImageFormat::Jpeg) => Ok(CoverFormat::Lossy("JPEG")),
+            Ok(ImageFormat::WebP) if is_lossy_webp(bytes) => Ok(CoverFormat::Lossy("lossy WebP")),
+            Ok(format @ (ImageFormat::WebP | ImageFormat::Bmp | ImageFormat::Gif | ImageFormat::Tiff)) => {
+                Ok(CoverFormat::Lossless(format))
+            }
+            _ if image_file::tiff::is_rare(bytes) => Err(Error::Unusable(FileFault::RareTiff.to_string())),
+            _ => Err(Error::NotAnImage),
+        }
+    }
+}
+
+/// Returns the file as its decoder needs it. The decoders of PNG and GIF fail without the end mark, so it is added to a
+/// file that has all its pixels.
+pub(super) fn for_decoder<'a>(bytes: &'a [u8], limits: &ImageLimits) -> Cow<'a, [u8]> {
+    let may_lack_mark = match CoverFormat::of(bytes) {
+        Ok(CoverFormat::Png) => !bytes.ends_with(image_file::png::END_MARK),
+        format => format == Ok(CoverFormat::Lossless(image::ImageFormat::Gif)),
+    };
+    let marked =
+        (may_lack_mark && Cover::decoded_bytes(bytes, limits).is_ok()).then(|| image_file::with_end_mark(bytes));
+    marked.and_then(Result::ok).unwrap_or(bytes.into())
+}
+
+/// Returns whether the format of a file destroys each payload.
+#[cfg(feature = "cli")]
+pub(crate) fn is_lossy(bytes: &[u8]) -> bool {
+    matches!(CoverFormat::of(bytes), Ok(CoverFormat::Lossy(_)))
+}
+
+/// Walks the chunks of a RIFF file to the first that holds an image.
+fn is_lossy_webp(bytes: &[u8]) -> bool {
+    let mut rest = bytes.get(12..).unwrap_or_default();
+    while let Some(([a, b, c, d, length @ ..], body)) = rest.split_first_chunk::<8>() {
+        match &[*a, *b, *c, *d] {
+            b"VP8 " => return true,
+            b"VP8L" => return false,
+            _ => {}
+        }
+        let length = u32::from_le_bytes(*length) as usize;
+        rest = body.get(length.saturating_add(length & 1)..).unwrap_or_default();
+    }
+    false
+}
+
 /// Appends whole pixels as 8-bit colours.
 pub(super) fn to_rgb8(layout: Layout, pixels: &[u8], out: &mut Vec<u8>) {
     let eight = |sample: &[u8]| match sample {
@@ -252,5 +315,56 @@ pub(super) fn to_rgb8(layout: Layout, pixels: &[u8], out: &mut Vec<u8>) {
             _ => out.extend(samples.by_ref().take(3)),
         }
         out.extend(samples);
+    }
+}
+
+/// Rotates or mirrors the image for an EXIF orientation from 1 to 8, because the result has no such tag. Returns
+/// whether the image was transformed.
+fn turn_upright(cover: &mut Cover, orientation: u8) -> bool {
+    if !(2..=8).contains(&orientation) {
+        return false;
+    }
+    let (width, height, size) = (cover.width as usize, cover.height as usize, cover.layout.pixel_bytes());
+    let swapped = orientation >= 5;
+    let (new_width, new_height) = if swapped { (height, width) } else { (width, height) };
+    let mut turned = Vec::with_capacity(cover.pixels.len());
+    for y in 0..new_height {
+        for x in 0..new_width {
+            let (from_x, from_y) = match orientation {
+                2 => (width - 1 - x, y),
+                3 => (width - 1 - x, height - 1 - y),
+                4 => (x, height - 1 - y),
+                5 => (y, x),
+                6 => (y, height - 1 - x),
+                7 => (width - 1 - y, height - 1 - x),
+                _ => (width - 1 - y, x),
+            };
+            let at = (from_y * width + from_x) * size;
+            turned.extend_from_slice(&cover.pixels[at..at + size]);
+        }
+    }
+    cover.pixels = turned;
+    if swapped {
+        std::mem::swap(&mut cover.width, &mut cover.height);
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The eight orientations of a 2 x 3 image, as the EXIF standard (4.6.4, tag 274) shows them.
+    #[test]
+    fn every_orientation_puts_the_first_row_and_column_where_they_belong() {
+        let shown = ["abcdef", "badcfe", "fedcba", "efcdab", "acebdf", "ecafdb", "fdbeca", "bdface"];
+        for (orientation, expected) in (1..).zip(shown) {
+            let pixels = b"abcdef".iter().flat_map(|letter| [*letter; 3]).collect();
+            let mut cover = Cover::rgb8(2, 3, pixels);
+            assert_eq!(turn_upright(&mut cover, orientation), orientation != 1);
+            let letters: Vec<u8> = cover.pixels.iter().step_by(3).copied().collect();
+            assert_eq!(String::from_utf8_lossy(&letters), expected, "orientation {orientation}");
+            assert_eq!((cover.width, cover.height), if orientation >= 5 { (3, 2) } else { (2, 3) });
+        }
     }
 }

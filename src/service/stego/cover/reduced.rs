@@ -1,7 +1,7 @@
 //! Reads a small version of a picture. A large JPEG or PNG file never has all its pixels in memory.
 
 use super::png::{self, PngRows};
-use super::{ColourChunks, Cover, CoverFormat, ImageLimits, orient, other, to_rgb8};
+use super::{ColourChunks, Cover, CoverFormat, ImageLimits, other, to_rgb8, turn_upright};
 use crate::base::lsb::Layout;
 use crate::service::stego::Error;
 use crate::service::stego::image_file::{jpeg, orientation, profiles, with_end_mark};
@@ -31,7 +31,7 @@ impl Cover {
         let mut squares = Squares::new(whole.width, whole.height, whole.layout, side_max);
         whole.pixels.chunks(whole.width as usize * whole.layout.pixel_bytes()).for_each(|row| squares.add(row));
         let mut small = squares.finish(whole);
-        orient::apply(&mut small, orientation);
+        turn_upright(&mut small, orientation);
         Ok(small)
     }
 }
@@ -53,7 +53,8 @@ fn png_by_rows(bytes: &[u8], limits: &ImageLimits, side_max: u16) -> Result<Opti
     Ok(Some((squares.finish(described), orientation)))
 }
 
-/// Returns `None` if the general decoder should read the file.
+/// Decodes a huge JPEG file at a fraction of its size, which the decoder of `image` cannot do. Returns `None` for a
+/// file that should be decoded whole.
 fn scaled_jpeg(bytes: &[u8], limits: &ImageLimits, side_max: u16) -> Result<Option<(Cover, u8)>, Error> {
     let (width, height, _) = other::header(bytes, &ImageLimits { decoded_bytes_max: u64::MAX, ..*limits })?;
     limits.check(width, height, 0)?;

@@ -1,6 +1,6 @@
-//! Makes the metadata of a converter's result fit its pixels.
+//! Corrects the metadata of a file that `heif-convert` has written.
 //!
-//! A converter turns the pixels upright, but may copy the old orientation. It keeps the colour space of the pixels, but
+//! The program turns the pixels upright, but may copy the old orientation. It keeps the colour space of the pixels, but
 //! names that space only if the original has an ICC profile.
 
 use super::heif::ColourCodes;

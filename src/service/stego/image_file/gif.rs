@@ -39,7 +39,8 @@ pub(crate) fn walk(file: &[u8], mut visit: impl FnMut(&[u8])) -> Result<Option<M
                     break;
                 }
             }
-            // The end mark is there, and belongs to no second file. So this is damage, and frames may follow.
+            // An unknown byte. If the file ends with an end mark that is not that of an appended second GIF, the byte
+            // is damage in the middle, and frames may be lost after it.
             Ok(_) if file.ends_with(b"\0;") && !file[start..].windows(4).any(|it| it == b"GIF8") => {
                 return Err(FileFault::Malformed);
             }

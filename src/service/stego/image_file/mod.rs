@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `reader` | reads within the bounds of a file; the faults of a file |
 //! | `jpeg` `png` `gif` `webp` | the parts of a file up to its last pixel |
-//! | `jpeg_scans` `jpeg_codes` | counts the blocks in the compressed data of a JPEG file |
+//! | `jpeg_scans` | counts the blocks in the compressed data of a JPEG file |
 //! | `bmp` | what its decoder misses |
 //! | `heif` `tiff` | files with several images |
 //! | `exif` `orientation` `profiles` | how the pixels must be turned, and what their colours mean |
@@ -19,7 +19,6 @@ mod exif;
 pub(crate) mod gif;
 pub(crate) mod heif;
 pub(crate) mod jpeg;
-mod jpeg_codes;
 mod jpeg_scans;
 pub(crate) mod orientation;
 pub(crate) mod png;

@@ -56,7 +56,8 @@ pub(super) fn chunks(mut file: Reader<'_>) -> impl Iterator<Item = Chunk<'_>> {
         let length = Reader(file.0).number(4).ok()?;
         let bytes = file.take(length.checked_add(12)?).ok()?;
         let found = Chunk { name: *bytes[4..].first_chunk()?, body: &bytes[8..8 + length], bytes };
-        // A video begins with a length and a name, too. In the name of a chunk, the third letter is a capital.
+        // An appended video also begins with a length and a name. A real chunk has a capital as its third letter, or at
+        // least a valid checksum.
         (found.name[2].is_ascii_uppercase() || chunk(&found.name, found.body) == bytes).then_some(found)
     })
 }

@@ -69,7 +69,7 @@ impl StegoServers {
     }
 
     /// Returns whether this incarnation can run tasks; `None` before its first load report.
-    pub(super) fn is_up(&self, incarnation: Incarnation) -> Option<bool> {
+    fn is_up(&self, incarnation: Incarnation) -> Option<bool> {
         if self.suspected.contains(&incarnation) {
             return Some(false);
         }
