@@ -50,7 +50,7 @@ const PRIVATE: &[&str] = &["base", "cli", "node", "protocol", "runtime", "servic
 const WITHOUT_CORE: &[&str] = &["actor", "cloud", "topic"];
 
 /// The modules of a service that may do I/O. All its other modules are its pure core, which also runs in the simulator.
-const SHELL: &[&str] = &["api", "client", "converters", "gateway", "http", "pages"];
+const SHELL: &[&str] = &["api", "client", "converter", "gateway", "http", "pages"];
 
 /// The part of a driver that may use all protocols, because it judges recorded runs.
 const KNOWS_PROTOCOLS: &[&str] = &["sim", "recorded"];
