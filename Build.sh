@@ -13,22 +13,20 @@ usage: ./Build.sh [--small | --from FILE | -- CARGO_OPTIONS]
 
 Builds target/image/nodewright, and a container image if an engine answers.
 
-  --small   only the commands that ./Run.sh needs, built in a third of the time
+  --small   a quicker build for ./Run.sh: without the services, and not optimised
   --from    takes a static command that is built already
   --        passes further options to `cargo build`
 TEXT
 }
 
-options=(build --bin nodewright --release) compiler=() profile=release built=
+options=(build --bin nodewright --release) profile=release built=
 case "${1:-}" in
     "") ;;
     --small)
         use_small
-        # As a program, the library compiles only what the command reaches: see `as_command` in src/lib.rs.
-        options=(rustc --lib --crate-type bin --profile demo --no-default-features --features 'cli,pages')
-        compiler=(-- --cap-lints allow) profile=demo
-        # Cargo.toml reads that flag, too. The vector code of the curve takes long to compile, and serves only handshakes.
-        RUSTFLAGS="${RUSTFLAGS:-} --cfg as_command --cfg curve25519_dalek_backend=\"serial\""
+        options=(build --bin nodewright --profile demo --no-default-features --features 'cli,pages') profile=demo
+        # The vector code of the curve takes long to compile, and serves only handshakes.
+        RUSTFLAGS="${RUSTFLAGS:-} --cfg curve25519_dalek_backend=\"serial\""
         ;;
     --from)
         built=$(cd "$caller" && realpath -qe -- "${2:-}") && [[ "$("$built" --version 2>/dev/null)" == "nodewright "* ]] ||
@@ -48,7 +46,7 @@ if [ -z "$built" ]; then
     # Without symbols: users run this binary, and nobody profiles it.
     RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" \
     CARGO_PROFILE_RELEASE_STRIP=symbols \
-        cargo "${options[@]}" --locked --target "$target" --target-dir target/static "${compiler[@]}" >&2
+        cargo "${options[@]}" --locked --target "$target" --target-dir target/static >&2
     built=target/static/$target/$profile/nodewright
 fi
 mkdir -p "$(dirname "$BINARY")"

@@ -57,7 +57,6 @@ extern crate self as nodewright;
 
 pub use base::encoding::{Encoding, EncodingError};
 pub use base::error::CallError;
-#[cfg(not(as_command))]
 pub use base::lsb;
 pub use base::{error, event, id};
 pub use bytes::Bytes;
@@ -87,7 +86,6 @@ pub use service::actor;
 #[cfg(feature = "cloud")]
 pub use service::cloud::Cloud;
 pub use service::config::{Config, ConfigError, config_example};
-#[cfg(not(as_command))]
 pub use service::topic;
 
 /// The names that most programs need: `use nodewright::prelude::*;`.
@@ -319,20 +317,10 @@ cfg_select! {
 }
 pub mod component;
 pub mod guide;
-#[cfg(not(as_command))]
 pub mod sim;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use cli::main as command;
-// `Build.sh --small` compiles this file as a program. The compiler then generates no code for what only the API reaches.
-// It would still check that code, so this build also leaves out large modules that `Run.sh` does not need.
-#[cfg(as_command)]
-use cli::main;
-#[cfg(as_command)]
-mod sim {
-    mod port;
-    pub(crate) use port::{Port, PortWanted};
-}
 
 /// The programs in the project's README compile. The package lacks that file, and its tests lack the feature `lab`.
 #[cfg(all(doctest, feature = "lab"))]

@@ -2,7 +2,6 @@
 //!
 //! Nothing here knows a component, a thread, a socket or a file.
 
-#[cfg(not(as_command))]
 pub mod lsb;
 #[macro_use]
 mod lab;

@@ -1,9 +1,8 @@
 //! Commands that are missing from this build, because they need another Cargo feature.
 
 /// Optional commands: the name, whether this build contains the command, and its feature.
-const OPTIONAL: [(&str, bool, &str); 12] = [
+const OPTIONAL: [(&str, bool, &str); 10] = [
     ("actors", cfg!(feature = "actors"), "actors"),
-    ("check", cfg!(not(as_command)), "cli"),
     ("cloud", cfg!(feature = "cloud"), "cloud"),
     ("cluster", cfg!(feature = "ring"), "ring"),
     ("demo", cfg!(feature = "cloud"), "cloud"),
@@ -13,7 +12,6 @@ const OPTIONAL: [(&str, bool, &str); 12] = [
     ("run", cfg!(feature = "ring"), "ring"),
     ("set-network", cfg!(feature = "ring"), "ring"),
     ("stego", cfg!(feature = "stego"), "stego"),
-    ("trace", cfg!(not(as_command)), "cli"),
 ];
 
 /// Returns how to get the command `name`, if another build contains the command.

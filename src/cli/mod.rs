@@ -51,7 +51,6 @@ pub mod verdict;
 
 #[cfg(feature = "actors")]
 mod actors;
-#[cfg(not(as_command))]
 mod check;
 #[cfg(feature = "cloud")]
 pub mod cloud;
@@ -79,7 +78,6 @@ pub mod ring;
 mod status;
 #[cfg(feature = "stego")]
 pub mod stego;
-#[cfg(not(as_command))]
 mod trace;
 pub mod verdict_args;
 
@@ -140,9 +138,7 @@ enum CliCommand {
     #[cfg(feature = "replicated_log")]
     Limits(levels::LimitsArgs),
     Verdict(verdict_args::Args),
-    #[cfg(not(as_command))]
     Check(check::Args),
-    #[cfg(not(as_command))]
     Trace(trace::Args),
     #[cfg(feature = "http")]
     Docs(docs::Args),
@@ -221,9 +217,7 @@ pub fn main() -> ExitCode {
             #[cfg(feature = "replicated_log")]
             CliCommand::Limits(args) => levels::limits(&args, terminal),
             CliCommand::Verdict(args) => verdict_args::run(&args, terminal),
-            #[cfg(not(as_command))]
             CliCommand::Check(args) => check::run(&args, terminal),
-            #[cfg(not(as_command))]
             CliCommand::Trace(args) => trace::run(&args, terminal),
             #[cfg(feature = "http")]
             CliCommand::Docs(args) => docs::run(args, terminal),

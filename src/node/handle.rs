@@ -8,9 +8,7 @@ use crate::base::time::Time;
 use crate::component::call::outcome;
 use crate::component::{AnswerReceiver, AnyCall, BoxedTask, Call, CallResult, ComponentStack, TaskLimit, Waiter};
 use crate::runtime::{Caller, Pending};
-#[cfg(not(as_command))]
-use crate::sim::{NodeIndex, World};
-use crate::sim::{Port, PortWanted};
+use crate::sim::{NodeIndex, Port, PortWanted, World};
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -283,7 +281,6 @@ impl fmt::Debug for NodeHandle {
     }
 }
 
-#[cfg(not(as_command))]
 impl World {
     /// Returns a handle to a node, for all its incarnations. While the node is down, calls fail with
     /// [`CallError::Stopping`]. Calls that are open at a crash fail with [`CallError::PeerGone`].

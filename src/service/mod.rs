@@ -14,7 +14,6 @@ pub mod cloud;
 pub mod config;
 #[cfg(feature = "documents")]
 pub mod documents;
-#[cfg(not(as_command))]
 mod extensions;
 #[cfg(feature = "ring")]
 pub mod ring;
@@ -22,7 +21,6 @@ pub mod ring;
 pub mod sharing;
 #[cfg(feature = "stego")]
 pub mod stego;
-#[cfg(not(as_command))]
 pub mod topic;
 
 use crate::node::{DefaultParts, Node};

@@ -210,15 +210,8 @@ impl fmt::Display for ClusterSecret {
 
 /// Uses the `ring` crate for ciphers and hashes, because it is several times faster on long records.
 /// Falls back to pure Rust for X25519, which `ring` does not offer in this form.
-#[cfg(not(as_command))]
 pub(super) fn resolver() -> impl CryptoResolver + Send {
     snow::resolvers::FallbackResolver::new(Box::new(snow::resolvers::RingResolver), Box::new(DefaultResolver))
-}
-
-/// The small command of `./Run.sh` has the same ciphers without `ring`, which takes long to build.
-#[cfg(as_command)]
-pub(super) fn resolver() -> impl CryptoResolver + Send {
-    DefaultResolver
 }
 
 /// 32 bytes from the operating system.
