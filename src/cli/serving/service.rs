@@ -6,7 +6,7 @@ use crate::cli::process::die_with_parent;
 use crate::cli::terminal::Terminal;
 use crate::node::Running;
 use crate::node::credentials::TOKEN_FILE;
-use crate::runtime::stop_signals::{note_arrivals, on_stop_signal};
+use crate::runtime::stop_signals::on_stop_signal;
 use crate::runtime::transport::PeerAddr;
 use crate::service::config::Config;
 use serde_json::{Map, Value, json};
@@ -128,7 +128,6 @@ pub(in crate::cli) fn stop_requests(supervised: bool) -> Result<flume::Receiver<
         at_end_of_input(stop.clone());
     }
     on_stop_signal(stop).map_err(CliError::failed)?;
-    note_arrivals().map_err(CliError::failed)?;
     Ok(requests)
 }
 

@@ -188,9 +188,9 @@ impl Running {
     /// immediately. Only one node per process can use this method.
     ///
     /// # Errors
-    /// The process handles these signals already.
+    /// The process has called this method before, or the system refuses a pipe or a thread.
     #[cfg(feature = "cli")]
-    pub fn stop_on_ctrl_c(&self) -> Result<(), ctrlc::Error> {
+    pub fn stop_on_ctrl_c(&self) -> std::io::Result<()> {
         let (node, asked) = (self.clone(), std::sync::atomic::AtomicBool::new(false));
         crate::runtime::stop_signals::on_stop_signal(move || {
             if asked.swap(true, std::sync::atomic::Ordering::SeqCst) {
