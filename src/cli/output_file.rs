@@ -94,7 +94,7 @@ fn followed(path: &Path) -> io::Result<Option<PathBuf>> {
     let mut path = path.to_path_buf();
     for _ in 0..LINKS_MAX {
         let folder = folder_of(&path);
-        if rustix::fs::statfs(folder)?.f_type == rustix::fs::PROC_SUPER_MAGIC {
+        if lists_descriptors(folder)? {
             return Ok(None);
         }
         match fs::read_link(&path) {
@@ -104,6 +104,14 @@ fn followed(path: &Path) -> io::Result<Option<PathBuf>> {
         }
     }
     Err(rustix::io::Errno::LOOP.into())
+}
+
+/// Returns whether the entries of `folder` stand for open descriptors. On Linux, `/dev/fd` is a link into `/proc`.
+fn lists_descriptors(folder: &Path) -> io::Result<bool> {
+    cfg_select! {
+        target_os = "linux" => Ok(rustix::fs::statfs(folder)?.f_type == rustix::fs::PROC_SUPER_MAGIC),
+        _ => Ok(folder.canonicalize()? == Path::new("/dev/fd")),
+    }
 }
 
 pub(super) fn folder_of(path: &Path) -> &Path {

@@ -1,35 +1,31 @@
 //! Operating system access for this process: resource usage, the parent's death, and open connections.
 
 use super::records::ProcessSample;
-use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Resource, Rlimit, Signal};
+use rustix::process::{Pid, Resource, Rlimit, Signal};
+use rustix::time::{ClockId, clock_gettime};
 use std::io;
 use std::time::Instant;
 
-/// Scheduler ticks of `/proc/self/stat` in a second: fixed by Linux's ABI.
-const TICKS_PER_SECOND: u64 = 100;
-
-/// Samples the resource usage of this process. `started` is the start time of the incarnation.
+/// Samples the resource usage of this process. `started` is the start time of the incarnation. Only Linux
+/// reports memory and threads; elsewhere they are 0.
 ///
 /// # Errors
-/// When `/proc` cannot be read.
+/// When `/proc` or `/dev/fd` cannot be read.
 pub fn sample(started: Instant) -> io::Result<ProcessSample> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
+    let status = if cfg!(target_os = "linux") { std::fs::read_to_string("/proc/self/status")? } else { String::new() };
     let field = |name: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(name))?;
         line.split_ascii_whitespace().next()?.parse::<u64>().ok()
     };
-    let stat = std::fs::read_to_string("/proc/self/stat")?;
-    // The process name may contain spaces, so count the fields from its closing bracket.
-    let times = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_ascii_whitespace();
-    let ticks: u64 = times.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    let cpu = clock_gettime(ClockId::ProcessCPUTime);
     Ok(ProcessSample {
         at_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
         rss_bytes: field("VmRSS:").unwrap_or(0) * 1024,
         rss_bytes_max: field("VmHWM:").unwrap_or(0) * 1024,
         threads: field("Threads:").and_then(|threads| u32::try_from(threads).ok()).unwrap_or(0),
         // The listing holds one descriptor open itself.
-        descriptors: u32::try_from(std::fs::read_dir("/proc/self/fd")?.count().saturating_sub(1)).unwrap_or(u32::MAX),
-        cpu_ms: ticks * 1000 / TICKS_PER_SECOND,
+        descriptors: u32::try_from(std::fs::read_dir("/dev/fd")?.count().saturating_sub(1)).unwrap_or(u32::MAX),
+        cpu_ms: cpu.tv_sec as u64 * 1000 + cpu.tv_nsec as u64 / 1_000_000,
     })
 }
 
@@ -42,12 +38,14 @@ pub(super) fn raise_file_limit() {
     }
 }
 
-/// Asks the kernel to kill this process when its parent dies for any reason.
+/// Asks the kernel to kill this process when its parent dies for any reason. Only Linux can do that, so a supervised
+/// process also exits when its standard input closes.
 ///
 /// # Errors
 /// When the system refuses, or the parent is dead already.
 pub fn die_with_parent() -> io::Result<()> {
     let parent = rustix::process::getppid();
+    #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     if parent.is_none() || rustix::process::getppid() != parent {
         return Err(io::Error::other("the parent is gone"));
@@ -63,7 +61,9 @@ pub fn die_with_parent() -> io::Result<()> {
 ///
 /// # Errors
 /// Fails if the system refuses to duplicate the descriptors.
+#[cfg(target_os = "linux")]
 pub fn cut_connections(random: &mut fastrand::Rng) -> io::Result<usize> {
+    use rustix::process::{PidfdFlags, PidfdGetfdFlags};
     let me = rustix::process::pidfd_open(rustix::process::getpid(), PidfdFlags::empty())?;
     let mut cut = 0;
     for entry in std::fs::read_dir("/proc/self/fd")? {
@@ -86,6 +86,12 @@ pub fn cut_connections(random: &mut fastrand::Rng) -> io::Result<usize> {
         }
     }
     Ok(cut)
+}
+
+/// Fails, because only Linux lets a process duplicate a descriptor by its number in safe code.
+#[cfg(not(target_os = "linux"))]
+pub fn cut_connections(_: &mut fastrand::Rng) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Sends `signal` to a child.

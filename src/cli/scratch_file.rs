@@ -1,6 +1,6 @@
 //! Files for unfinished work. They never replace another file.
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags};
+use rustix::fs::{AtFlags, CWD};
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -35,10 +35,17 @@ pub(super) fn create(wanted: &Path) -> io::Result<(File, PathBuf)> {
 
 /// Creates a file in `folder` that has no name until [`name`] is called, so that not even a crash leaves it behind.
 /// Returns `None` if the system cannot do that.
+#[cfg(target_os = "linux")]
 pub(super) fn nameless(folder: &Path) -> Option<File> {
+    use rustix::fs::{Mode, OFlags};
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
     let file = File::from(rustix::fs::open(folder, flags, Mode::from_raw_mode(0o666)).ok()?);
     descriptor_path(&file).exists().then_some(file)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn nameless(_: &Path) -> Option<File> {
+    None
 }
 
 /// Gives a [`nameless`] file the name `wanted`, or a similar name.
@@ -66,7 +73,7 @@ fn at_free_name<T>(wanted: &Path, make: impl Fn(&Path) -> io::Result<T>) -> io::
 #[cfg(feature = "ring")]
 pub(super) fn resume(path: &Path) -> io::Result<Option<File>> {
     use std::os::unix::fs::OpenOptionsExt;
-    let no_link = OFlags::NOFOLLOW.bits() as i32;
+    let no_link = libc::O_NOFOLLOW;
     let file = File::options().read(true).append(true).create(true).custom_flags(no_link).open(path)?;
     // The previous writer may have given the file its final name between the opening and the lock.
     Ok((file.try_lock().is_ok() && is_at(&file, path)).then_some(file))

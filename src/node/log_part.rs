@@ -131,7 +131,7 @@ impl Node {
         let address = self.advertise.as_deref().or(self.listen.as_deref()).unwrap_or_default();
         match crate::base::address::split(address).0 {
             "" | "0.0.0.0" | "[::]" | "127.0.0.1" | "[::1]" | "localhost" => {
-                std::fs::read_to_string("/proc/sys/kernel/hostname").map_or("localhost".into(), |it| it.trim().into())
+                rustix::system::uname().nodename().to_string_lossy().into()
             }
             host => host.into(),
         }

@@ -48,7 +48,10 @@ pub(super) struct Ready;
 
 /// Calls `act` with the path of a profile's socket.
 pub(super) fn with_path<T>(profile: &Path, act: impl FnOnce(&str) -> io::Result<T>) -> io::Result<T> {
-    // The path of a socket has at most 107 bytes. A descriptor gives any folder a short path.
+    if cfg!(not(target_os = "linux")) {
+        return act(&profile.join("peer.sock").to_string_lossy());
+    }
+    // The path of a socket has at most 107 bytes. On Linux, a descriptor gives any folder a short path.
     let folder = File::open(profile)?;
     act(&format!("/proc/self/fd/{}/peer.sock", folder.as_raw_fd()))
 }

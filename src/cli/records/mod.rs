@@ -101,7 +101,7 @@ pub enum PeerState {
     Left,
 }
 
-/// Resource usage of a process, read from `/proc`.
+/// Resource usage of a process.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProcessSample {
     /// Time since the start of the incarnation.

@@ -105,7 +105,7 @@ pub(super) fn disk_shortage(node: &Handle) -> Option<Shortage> {
 /// File descriptors are short if less than a tenth is left.
 fn descriptor_shortage() -> Option<Shortage> {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current?;
-    let open = match std::fs::read_dir("/proc/self/fd") {
+    let open = match std::fs::read_dir("/dev/fd") {
         Ok(descriptors) => descriptors.count() as u64,
         Err(error) if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => limit,
         Err(_) => return None,
@@ -118,7 +118,11 @@ pub(crate) fn load_average() -> Option<f64> {
     number_after("/proc/loadavg", "")
 }
 
+/// Reads a number from a file in Linux's `/proc`. Other systems report none.
 fn number_after(path: &str, label: &str) -> Option<f64> {
+    if cfg!(not(target_os = "linux")) {
+        return None;
+    }
     std::fs::read_to_string(path).ok()?.split_once(label)?.1.split_whitespace().next()?.parse().ok()
 }
 
