@@ -5,16 +5,15 @@
 //! `SHOP_PEERS`, `SHOP_HTTP` and `SHOP_PROVIDER`, it runs one node. `DATABASE_URL` moves the states to PostgreSQL.
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
+use axum::Router;
 use axum::extract::{Path, Query, State};
+use axum::http::{Request, StatusCode};
 use axum::routing::{get, post};
-use axum::{Router, http::StatusCode};
-use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use nodewright::actor::{Actor, ActorContext, Actors};
 use nodewright::{CallError, Node, NodeHandle, start_together};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{env, error::Error, io, time::Duration};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_STOCK: u64 = 1000;
@@ -213,30 +212,23 @@ fn front(node: NodeHandle) -> Router {
         .with_state(node)
 }
 
-/// Serves in the background, and returns the address. With the default features of axum, use `axum::serve`.
+/// Serves in the background, and returns the address.
 async fn serve(address: &str, app: Router) -> io::Result<String> {
     let listener = TcpListener::bind(address).await?;
     let address = listener.local_addr()?.to_string();
-    tokio::spawn(async move {
-        loop {
-            let Ok((stream, _)) = listener.accept().await else {
-                tokio::time::sleep(Duration::from_millis(100)).await; // the process may have no free file descriptor
-                continue;
-            };
-            let app = TowerToHyperService::new(app.clone());
-            tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), app));
-        }
-    });
+    tokio::spawn(axum::serve(listener, app).into_future());
     Ok(address)
 }
 
-/// Stands for any HTTP client of Tokio. Returns the status and the body.
+/// Sends one HTTP request, and returns the status and the body. The client blocks, so it gets a thread of its own.
 async fn request(to: &str, method: &str, path: &str) -> io::Result<(u16, String)> {
-    let (mut stream, mut response) = (TcpStream::connect(to).await?, String::new());
-    stream.write_all(format!("{method} {path} HTTP/1.0\r\ncontent-length: 0\r\n\r\n").as_bytes()).await?;
-    stream.read_to_string(&mut response).await?;
-    let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
-    status.zip(response.split_once("\r\n\r\n").map(|it| it.1.into())).ok_or(io::ErrorKind::UnexpectedEof.into())
+    let request =
+        Request::builder().method(method).uri(format!("http://{to}{path}")).body("").map_err(io::Error::other)?;
+    let config =
+        ureq::Agent::config_builder().http_status_as_error(false).proxy(None).timeout_global(Some(2 * TIMEOUT));
+    let client = config.build().new_agent();
+    let send = move || client.run(request).and_then(|it| Ok((it.status().as_u16(), it.into_body().read_to_string()?)));
+    tokio::task::spawn_blocking(send).await?.map_err(ureq::Error::into_io)
 }
 
 async fn one_node(name: &str) -> Result<(), Box<dyn Error>> {
