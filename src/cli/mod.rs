@@ -13,6 +13,8 @@ mod free_name;
 mod http_limits;
 #[cfg(any(feature = "http", feature = "ring"))]
 mod input_file;
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+pub mod local_cluster;
 #[cfg(any(feature = "http", feature = "ring"))]
 mod new_group;
 #[cfg(any(feature = "actors", feature = "ring"))]
@@ -20,7 +22,6 @@ mod node_stats;
 #[cfg(feature = "http")]
 mod origins;
 mod output_file;
-mod pages;
 pub mod payload;
 pub mod process;
 #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]

@@ -1,10 +1,10 @@
 //! A cloud of processes on this machine.
 
 use crate::cli::CliError;
-use crate::cli::pages::ChildPage;
-use crate::cli::serving::folder_access::{ServerAccess, provide_secret, provide_token};
-use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, await_cluster};
-use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
+use crate::cli::local_cluster::{LocalCluster, PagePort};
+use crate::cli::serving::folder_access::ServerAccess;
+use crate::cli::store_folder::{Layout, START_TIMEOUT, await_cluster};
+use crate::cli::supervise::{ChildEvent, Restart, Supervisor};
 use crate::node::NodeClient;
 use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
 use crate::runtime::transport::client::ClientLink;
@@ -13,10 +13,9 @@ use crate::runtime::transport::{Security, private};
 use crate::service::sharing::invitation::Invitation;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use socket2::Socket;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 const CLOUD_FILE: &str = "cloud.json";
@@ -55,18 +54,14 @@ impl CloudFile {
 
 /// The nodes of a cloud; killed when dropped.
 pub struct LocalCloud {
-    dir: PathBuf,
     file: CloudFile,
-    nodes: Supervisor,
-    /// Reserves the ports, also while a node is down.
-    _ports: Vec<Socket>,
-    claim: FolderClaim,
+    pub(super) local: LocalCluster,
 }
 
 impl LocalCloud {
     /// Creates or opens the directory of a cloud. Does not start the nodes.
     pub fn open(dir: &Path, nodes: Option<u16>, base_port: Option<u16>) -> Result<Self, CliError> {
-        let claim = FolderClaim::take(dir, Layout::Cloud)?;
+        let mut local = LocalCluster::claim(dir, Layout::Cloud)?;
         let mut file = CloudFile::load(dir)?.unwrap_or_else(|| {
             let count = nodes.unwrap_or(3);
             let address = |number| SocketAddr::from((Ipv4Addr::LOCALHOST, base_port.map_or(0, |base| base + number)));
@@ -79,37 +74,28 @@ impl LocalCloud {
                 format!("this cloud has {count} nodes from port {first_port}: leave out --nodes and --base-port");
             return Err(CliError::usage(format!("{}: {problem}", dir.display())));
         }
-        let mut ports = Vec::new();
         for address in file.listen.iter_mut().chain(&mut file.http) {
             let in_use = |error| CliError::failed(format!("{address}: {error}; is this cloud running already?"));
-            let (socket, bound) = keep(*address).map_err(in_use)?;
-            *address = bound;
-            ports.push(socket);
+            *address = local.reserve_port(*address).map_err(in_use)?;
         }
-        provide_secret(dir)?;
-        provide_token(dir)?;
+        local.provide_credentials(None, false)?;
         file.save(dir)?;
         let peers = file.listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        let mut nodes = Supervisor::default();
         for (number, (listen, http)) in file.listen.iter().zip(&file.http).enumerate() {
-            let (name, mut command) = (name_of(number), supervise::node_command().map_err(CliError::failed)?);
-            command.current_dir(dir).args(["cloud", "serve", "--supervised", "--name", &name, "--dir", &name]);
-            command.args(["--listen", &listen.to_string(), "--http", &http.to_string(), "--peers", &peers]);
-            command.args(["--secret-file", SECRET_FILE, "--token-file", TOKEN_FILE]);
-            nodes.add(&name, command, dir.join(format!("{name}.log")));
+            let name = name_of(number);
+            local
+                .add_node("cloud", &name, PagePort::Shared(*http))?
+                .current_dir(dir)
+                .args(["--name", &name, "--listen", &listen.to_string(), "--peers", &peers])
+                .args(["--dir", &name, "--secret-file", SECRET_FILE, "--token-file", TOKEN_FILE]);
         }
-        Ok(LocalCloud { dir: dir.into(), nodes, file, _ports: ports, claim })
-    }
-
-    /// Lets the web pages of these origins use the documents. Call it before the nodes start.
-    pub(super) fn allow_origins(&mut self, origins: &[String]) {
-        origins.iter().for_each(|origin| self.nodes.add_arguments(&["--allow-origin", origin]));
+        Ok(LocalCloud { file, local })
     }
 
     /// Starts all nodes. They die with the calling thread.
     pub fn start_nodes(&mut self, report: Report<'_>) -> Result<(), CliError> {
-        self.nodes.start_all().map_err(CliError::failed)?;
-        (0..self.file.listen.len()).for_each(|number| self.file.report_up(number, &self.nodes, report));
+        self.local.processes.start_all().map_err(CliError::failed)?;
+        (0..self.file.listen.len()).for_each(|number| self.file.report_up(number, &self.local.processes, report));
         Ok(())
     }
 
@@ -118,51 +104,36 @@ impl LocalCloud {
         self.file.listen.iter().map(ToString::to_string).collect()
     }
 
-    pub(super) fn token_file(&self) -> PathBuf {
-        self.dir.join(TOKEN_FILE)
-    }
-
-    /// Returns the web page of each node.
-    pub(super) fn pages(&self) -> Vec<ChildPage> {
-        let page = |(number, http): (usize, &SocketAddr)| ChildPage {
-            name: name_of(number),
-            address: http.to_string(),
-            token_file: self.token_file(),
-        };
-        self.file.http.iter().enumerate().map(page).collect()
-    }
-
     /// Creates a circle, unless an earlier start has created one.
     pub fn first_circle(&mut self, people: u32, valid_for: Duration) -> Result<Option<Invitation>, CliError> {
         if self.file.has_circle {
             return Ok(None);
         }
-        let invitation =
-            connect_in(&self.dir)?.timeout(START_TIMEOUT).create_circle(people, valid_for).map_err(super::no_circle)?;
+        let invitation = connect_in(self.local.dir())?
+            .timeout(START_TIMEOUT)
+            .create_circle(people, valid_for)
+            .map_err(super::no_circle)?;
         self.file.has_circle = true;
-        self.file.save(&self.dir).map(|()| Some(invitation))
+        self.file.save(self.local.dir()).map(|()| Some(invitation))
     }
 
     /// Restarts nodes until `stop` receives a value. Then stops all nodes.
     pub fn supervise(mut self, stop: &flume::Receiver<()>, report: Report<'_>) -> Result<(), CliError> {
-        self.claim.ready();
-        let watched = self.nodes.watch(RESTART, stop, |nodes, event| {
+        self.local.mark_ready();
+        self.local.supervise(RESTART, stop, |nodes, number, event| {
             match event {
-                Some((number, ChildEvent::Up)) => self.file.report_up(number, nodes, report),
-                Some((_, ChildEvent::Ended { failure: Some(why), .. })) => {
-                    report(&json!({ "event": "failed", "error": why }), &why);
+                ChildEvent::Up => self.file.report_up(number, nodes, report),
+                ChildEvent::Ended { failure: Some(why), .. } => {
+                    report(&json!({ "event": "failed", "error": why }), &why)
                 }
-                Some((number, ChildEvent::Ended { status, .. })) => {
+                ChildEvent::Ended { status, .. } => {
                     let name = name_of(number);
                     let event = json!({ "event": "ended", "node": name, "status": status });
                     report(&event, &format!("{name} has ended: {status}"));
                 }
-                None => {}
             }
             Ok(())
-        });
-        self.nodes.stop();
-        watched
+        })
     }
 }
 

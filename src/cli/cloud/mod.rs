@@ -212,23 +212,23 @@ fn no_circle(error: SharingError) -> CliError {
 }
 
 fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
-    super::supervise::refuse_node_variables()?;
+    super::local_cluster::refuse_node_variables()?;
     let stop = stop_requests(false)?;
     let report = |event: &serde_json::Value, text: &str| terminal.report(json, event, text);
     let origins = args.origins.checked(true)?;
     let mut cloud = LocalCloud::open(&args.dir, args.nodes, args.base_port)?;
-    cloud.allow_origins(&origins);
+    cloud.local.allow_origins(&origins);
     cloud.start_nodes(&report)?;
     // Before the circle: its invitation can be printed only once.
     #[cfg(feature = "s3")]
-    let s3 = args.s3.start(std::net::Ipv4Addr::LOCALHOST.into(), cloud.addresses(), Some(&cloud.token_file()))?;
+    let s3 = args.s3.start(std::net::Ipv4Addr::LOCALHOST.into(), cloud.addresses(), cloud.local.token_file())?;
     let invitation = cloud.first_circle(args.invitation.people, args.invitation.valid_for)?;
     let advice = match &invitation {
         Some(invitation) => how_to_join(invitation, args.invitation.people),
         None => "Members invite people with `nodewright peer invite`. `nodewright cloud circle` creates a new circle."
             .into(),
     };
-    let pages = super::pages::announce(terminal, json, cloud.pages());
+    let pages = cloud.local.announce_pages(terminal, json);
     #[cfg(feature = "s3")]
     s3.iter().for_each(|s3| s3.announce(&args.dir, json, terminal));
     let event = json!({ "event": "ready", "pages": pages, "dir": args.dir.to_string_lossy(), "invitation": invitation.map(|it| it.to_string()) });

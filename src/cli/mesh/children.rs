@@ -6,7 +6,7 @@
 
 use super::plan::MeshPlan;
 use crate::cli::report::NodeReport;
-use crate::cli::supervise::{Supervisor, keep};
+use crate::cli::supervise::{Supervisor, reserve_port};
 use socket2::Socket;
 use std::io::{self, BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -91,7 +91,7 @@ impl Children {
     ) -> io::Result<Self> {
         let mut nodes = Vec::new();
         for number in 0..plan.nodes {
-            let (port, address) = keep((Ipv4Addr::LOCALHOST, 0).into())?;
+            let (port, address) = reserve_port((Ipv4Addr::LOCALHOST, 0).into())?;
             let name = NAMES.get(number).map_or_else(|| format!("node{}", number + 1), ToString::to_string);
             nodes.push(MeshProcess { name, address, _port: port, starts: 0 });
         }

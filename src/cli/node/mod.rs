@@ -4,7 +4,6 @@ mod broadcaster;
 mod orders;
 mod recording;
 
-use super::pages;
 use super::records::{FLUSH_EVERY, FLUSH_EVERY_IDLE, HistoryRecord};
 use super::report::{NodeReport, ReportEvent};
 use super::serving::{Server, ServerArgs};
@@ -114,7 +113,7 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
     let session = Arc::new(DemoSession::new(identity, reports));
     watch(&mut server.node, &session, demo.delivery);
     let running = server.start()?;
-    if let Some(url) = pages::login_of(&running) {
+    if let Some(url) = super::serving::page_login(&running) {
         session.report(ReportEvent::Page { url });
     }
     let broadcaster = demo

@@ -1,13 +1,11 @@
 //! `nodewright ring gateway`: one port for access to the whole ring.
 
 use crate::cli::CliError;
-use crate::cli::process::die_with_parent;
-use crate::cli::serving::at_end_of_input;
+use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::{ClientTlsArgs, ServerTlsArgs};
 use crate::cli::token::token;
 use crate::cli::values::duration;
-use crate::runtime::stop_signals::on_stop_signal;
 use crate::service::ring::gateway::{Gateway, GatewayOptions, NodeEncryption, WebOrigin};
 use crate::web::BearerToken;
 use crate::web::tls::Endpoint;
@@ -126,18 +124,7 @@ fn start_with(listen: &str, said: Option<&PathBuf>, options: GatewayOptions) -> 
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    if args.supervised {
-        die_with_parent().map_err(CliError::failed)?;
-    }
-    let (interrupt, interrupted) = flume::bounded(1);
-    if args.supervised {
-        let ended = interrupt.clone();
-        at_end_of_input(move || _ = ended.try_send(()));
-    }
-    let handled = on_stop_signal(move || {
-        let _ = interrupt.try_send(()); // once is enough
-    });
-    handled.map_err(CliError::failed)?;
+    let interrupted = stop_requests(args.supervised)?;
     let (nodes, node_encryption) = args.connections()?;
     let (origins, certificate) = (args.allow_origin.clone(), args.tls.certificate()?);
     let is_tls = certificate.is_some();

@@ -2,7 +2,7 @@
 
 use super::{serve, up};
 use crate::cli::CliError;
-use crate::cli::supervise::LOOK;
+use crate::cli::supervise::POLL_INTERVAL;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
 use crate::service::ring::durability::Durability;
@@ -148,7 +148,7 @@ fn background(args: &SetNetworkArgs, terminal: &Terminal) -> Result<(), CliError
         if let Some(status) = ring.try_wait().map_err(CliError::failed)? {
             return Err(CliError::failed(format!("the ring did not start ({status}): {}", text.trim_end())));
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -4,7 +4,7 @@ use crate::base::error::Effect;
 use crate::cli::CliError;
 use crate::cli::serving::folder_access::ServerAccess;
 use crate::cli::store_folder::{await_cluster, await_start, check_addresses, is_claimed};
-use crate::cli::supervise::LOOK;
+use crate::cli::supervise::POLL_INTERVAL;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
@@ -107,7 +107,7 @@ impl RingArgs {
             None if self.at.is_empty() => {
                 if !await_default_ring(self.timeout) {
                     // The time is used up. One more attempt gives the usual error.
-                    timeout = LOOK;
+                    timeout = POLL_INTERVAL;
                 }
                 let has_default =
                     |ring: &RingAccess| ring.addresses.iter().any(|it| DEFAULT_ADDRESSES.contains(&&**it));
@@ -149,7 +149,7 @@ fn await_default_ring(timeout: Duration) -> bool {
         if began.elapsed() > timeout {
             return false;
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
     await_start(Path::new(DEFAULT_DIR), timeout.saturating_sub(began.elapsed()), || true);
     true

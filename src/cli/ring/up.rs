@@ -12,11 +12,10 @@
 
 use super::target::{DEFAULT_DIR, RingFile};
 use crate::cli::CliError;
-use crate::cli::pages::{self, ChildPage};
-use crate::cli::serving::folder_access::{provide_secret, provide_token};
+use crate::cli::local_cluster::{LocalCluster, PagePort, refuse_node_variables};
 use crate::cli::serving::stop_requests;
-use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT};
-use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
+use crate::cli::store_folder::{Layout, START_TIMEOUT};
+use crate::cli::supervise::{ChildEvent, Restart, Supervisor, WATCH_INTERVAL, reserve_port};
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::{duration, show};
 use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
@@ -25,8 +24,6 @@ use crate::service::ring::durability::Durability;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::text::{ListRequest, RingRequest};
 use serde_json::{Value, json};
-use socket2::Socket;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -122,10 +119,6 @@ pub(super) struct Args {
 
 struct RingProcess {
     address: SocketAddr,
-    /// Reserves the port, even while the node is down.
-    _port: Socket,
-    /// The reserved port of the web page.
-    page: (Socket, SocketAddr),
     ready: bool,
 }
 
@@ -139,7 +132,6 @@ struct RingProcesses<'a> {
     args: &'a Args,
     terminal: &'a Terminal,
     members: Vec<RingProcess>,
-    claim: FolderClaim,
     /// The ring has run before, so nodes may have left it.
     has_run: bool,
     #[cfg(feature = "s3")]
@@ -147,7 +139,7 @@ struct RingProcesses<'a> {
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    supervise::refuse_node_variables()?;
+    refuse_node_variables()?;
     if !args.host.is_loopback() && !args.plain_http && !args.insecure {
         return Err(CliError::usage(format!(
             "--host {}: the token and the files would cross the network unencrypted (nothing was started): use `ring \
@@ -159,29 +151,27 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if args.overwrite {
         delete_ring(&args.dir)?;
     }
-    let claim = FolderClaim::take(&args.dir, Layout::Ring)?;
-    let members = members(args)?;
-    provide_secret(&args.dir)?;
-    // The second path is for `ring.json`, which clients read from any working directory.
-    let (token_file, listed_token) = match &args.token_file {
-        Some(file) => (Some(file.clone()), std::path::absolute(file).ok()),
-        None if args.insecure => (None, None),
-        None => (Some(provide_token(&args.dir)?), Some(TOKEN_FILE.into())),
+    let mut local = LocalCluster::claim(&args.dir, Layout::Ring)?;
+    let members = reserve_ports(args, &mut local)?;
+    local.provide_credentials(args.token_file.as_deref(), args.insecure)?;
+    // This path is for `ring.json`, which clients read from any working directory.
+    let listed_token = match &args.token_file {
+        Some(file) => std::path::absolute(file).ok(),
+        None => local.token_file().map(|_| TOKEN_FILE.into()),
     };
-    let args = &Args { token_file, ..args.clone() };
+    let args = &Args { token_file: local.token_file().cloned(), ..args.clone() };
     let mut ring = RingProcesses {
         args,
         terminal,
         members,
-        claim,
         has_run: RingFile::load(&args.dir)?.is_some(),
         #[cfg(feature = "s3")]
         s3: None,
     };
-    let mut nodes = ring.supervisor().map_err(CliError::failed)?;
+    ring.add_nodes(&mut local)?;
     // A node that exits at the first start is an error, because a restart would fail too.
-    nodes.start_all().map_err(CliError::failed)?;
-    (0..ring.members.len()).for_each(|number| ring.say(&nodes, "up", number, Value::Null, "is up"));
+    local.processes.start_all().map_err(CliError::failed)?;
+    (0..ring.members.len()).for_each(|number| ring.say(&local.processes, "up", number, Value::Null, "is up"));
     let gateway = ring.gateway()?;
     let addresses = Vec::from_iter(ring.members.iter().map(|member| member.address.to_string()));
     #[cfg(feature = "s3")]
@@ -194,11 +184,11 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let address = gateway.clone();
     let file = RingFile { nodes: addresses, gateway: address, token_file: listed_token };
     file.save(&args.dir).map_err(|error| CliError::failed(format!("{}: {error}", args.dir.display())))?;
-    let watched = ring.watch(&mut nodes, &interrupted, file.gateway.as_deref());
+    let watched = ring.watch(&mut local, &interrupted, file.gateway.as_deref());
     drop(gateway);
     #[cfg(feature = "s3")]
     drop(ring.s3.take());
-    nodes.stop();
+    local.processes.stop();
     watched
 }
 
@@ -215,14 +205,14 @@ fn delete_ring(dir: &Path) -> Result<(), CliError> {
         return Err(refused(&format!("it holds {other}: name another directory")));
     }
     let nodes = RingFile::load(dir)?.unwrap_or_default().nodes;
-    if nodes.iter().filter_map(|node| node.parse().ok()).any(|node| keep(node).is_err()) {
+    if nodes.iter().filter_map(|node| node.parse().ok()).any(|node| reserve_port(node).is_err()) {
         return Err(refused("its nodes are running: stop them first"));
     }
     std::fs::remove_dir_all(dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))
 }
 
 /// Reserves the ports of all nodes. Does not start the nodes.
-fn members(args: &Args) -> Result<Vec<RingProcess>, CliError> {
+fn reserve_ports(args: &Args, local: &mut LocalCluster) -> Result<Vec<RingProcess>, CliError> {
     let before = RingFile::load(&args.dir)?.map(|file| file.nodes).filter(|nodes| !nodes.is_empty());
     let mut members = Vec::new();
     for number in 0..args.nodes {
@@ -231,10 +221,10 @@ fn members(args: &Args) -> Result<Vec<RingProcess>, CliError> {
             (0, earlier) => earlier.map_or(0, |address| address.port()),
             (base, _) => base.checked_add(number).ok_or_else(|| CliError::usage("there are no ports above 65535"))?,
         };
-        let (socket, address) = keep((args.host, port).into())
+        let address = local
+            .reserve_port((args.host, port))
             .map_err(|error| CliError::failed(format!("cannot bind port {port}: {error} (nothing was started)")))?;
-        let page = keep(([127, 0, 0, 1], 0).into()).map_err(CliError::failed)?;
-        members.push(RingProcess { address, _port: socket, page, ready: false });
+        members.push(RingProcess { address, ready: false });
     }
     let now: Vec<String> = members.iter().map(|member| member.address.to_string()).collect();
     match before {
@@ -263,48 +253,25 @@ impl RingProcesses<'_> {
         }
     }
 
-    /// Returns the supervisor of the nodes, which have not started yet.
-    fn supervisor(&self) -> io::Result<Supervisor> {
-        let peers: Vec<String> = self.members.iter().map(|member| member.address.to_string()).collect();
-        let (args, mut nodes) = (self.args, Supervisor::default());
+    fn add_nodes(&self, local: &mut LocalCluster) -> Result<(), CliError> {
+        let args = self.args;
+        let peers = Vec::from_iter(self.members.iter().map(|member| member.address.to_string())).join(",");
         for member in &self.members {
-            let port = member.port().to_string();
-            let mut command = supervise::node_command()?;
-            command
-                .args([
-                    "ring",
-                    "serve",
-                    "--supervised",
-                    "--json",
-                    "--visible-parts",
-                    "--listen",
-                    &member.address.to_string(),
-                ])
-                .args(["--peers", &peers.join(",")])
+            let name = member.port().to_string();
+            let folder = local.folder_options(&name);
+            local
+                .add_node("ring", &name, PagePort::Own)?
+                .args(["--json", "--visible-parts", "--listen", &member.address.to_string(), "--peers", &peers])
                 .args(["--min-part", &args.min_part.to_string(), "--durability", args.durability.name()])
                 .args(["--wait-time", &format!("{}ms", args.wait_time.as_millis())])
-                .args(pages::child_arguments(member.page.1))
-                .arg("--dir")
-                .arg(args.dir.join(&port))
-                .arg("--secret-file")
-                .arg(args.dir.join(SECRET_FILE));
-            command.args(args.allow_one_copy.then_some("--allow-one-copy"));
-            if let Some(replicas) = args.replicas {
-                command.args(["--replicas", &replicas.to_string()]);
-            }
-            if args.exact_split {
-                command.arg("--exact-split");
-            }
-            match &args.token_file {
-                Some(file) => command.arg("--token-file").arg(file),
-                None => command.arg("--insecure"),
-            };
-            if let Some(bytes) = args.max_file_size {
-                command.args(["--max-file-size", &bytes.to_string()]);
-            }
-            nodes.add(&port, command, args.dir.join(format!("{port}.log")));
+                .args(folder)
+                .args(args.token_file.is_none().then_some("--insecure"))
+                .args(args.allow_one_copy.then_some("--allow-one-copy"))
+                .args(args.exact_split.then_some("--exact-split"))
+                .args(args.replicas.map(|replicas| format!("--replicas={replicas}")))
+                .args(args.max_file_size.map(|bytes| format!("--max-file-size={bytes}")));
         }
-        Ok(nodes)
+        Ok(())
     }
 
     #[cfg(feature = "http")]
@@ -325,31 +292,40 @@ impl RingProcesses<'_> {
     }
 
     /// Supervises the nodes until Ctrl-C, or until all nodes have exceeded their restart limit.
+    ///
+    /// Unlike the other local clusters, a ring restarts nodes while it gets ready, and keeps running if it never does.
     fn watch(
         &mut self,
-        nodes: &mut Supervisor,
+        local: &mut LocalCluster,
         stop: &flume::Receiver<()>,
         gateway: Option<&str>,
     ) -> Result<(), CliError> {
-        let (mut told, began) = (false, Instant::now());
-        nodes.watch(Restart::WithPauses { limit: self.args.respawn_limit, then: None }, stop, |nodes, event| {
-            match event {
-                Some((number, ChildEvent::Up)) => self.say(nodes, "up", number, Value::Null, "is up"),
-                Some((number, ChildEvent::Ended { status, again_in, .. })) => {
-                    self.ended(nodes, number, &status, again_in)
+        let rule = Restart::WithPauses { limit: self.args.respawn_limit, then: None };
+        let (mut is_announced, began) = (false, Instant::now());
+        loop {
+            for (number, event) in local.processes.poll(rule) {
+                match event {
+                    ChildEvent::Up => self.say(&local.processes, "up", number, Value::Null, "is up"),
+                    ChildEvent::Ended { status, again_in, .. } => {
+                        self.ended(&local.processes, number, &status, again_in)
+                    }
                 }
-                None if nodes.all_stay_down() => return Err(CliError::failed("all nodes died too often")),
-                None if !told && self.is_ready(nodes) => {
-                    told = true;
-                    self.claim.ready();
-                    self.tell_ready(gateway);
-                }
-                // Commands must be able to look at a ring that never gets ready.
-                None if !told && began.elapsed() > START_TIMEOUT => self.claim.ready(),
-                None => {}
             }
-            Ok(())
-        })
+            if local.processes.all_stay_down() {
+                return Err(CliError::failed("all nodes died too often"));
+            }
+            if !is_announced && self.is_ready(&local.processes) {
+                is_announced = true;
+                local.mark_ready();
+                self.announce(local, gateway);
+            } else if !is_announced && began.elapsed() > START_TIMEOUT {
+                // Commands must be able to inspect a ring that never gets ready.
+                local.mark_ready();
+            }
+            if stop.recv_timeout(WATCH_INTERVAL).is_ok() {
+                return Ok(());
+            }
+        }
     }
 
     fn ended(&mut self, nodes: &Supervisor, number: usize, status: &str, again_in: Option<Duration>) {
@@ -403,11 +379,9 @@ impl RingProcesses<'_> {
         running.iter().all(|number| self.members[*number].ready)
     }
 
-    fn tell_ready(&self, gateway: Option<&str>) {
+    fn announce(&self, local: &LocalCluster, gateway: Option<&str>) {
         let dir = self.args.dir.display();
-        let page =
-            |member: &RingProcess| ChildPage::new(&self.args.dir, member.port().to_string(), member.page.1.to_string());
-        let pages = pages::announce(self.terminal, self.args.json, self.members.iter().map(page).collect());
+        let pages = local.announce_pages(self.terminal, self.args.json);
         #[cfg(feature = "s3")]
         self.s3.iter().for_each(|s3| s3.announce(&self.args.dir, self.args.json, self.terminal));
         if self.args.json {

@@ -4,8 +4,7 @@
 //! was given, so a command with `--dir` needs no further option.
 
 use crate::cli::CliError;
-use crate::node::credentials::{self, SECRET_FILE, TOKEN_FILE};
-use crate::runtime::transport::keys::{ClusterSecret, KeyError};
+use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
 use crate::runtime::transport::private;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, TryLockError};
@@ -16,23 +15,6 @@ use std::path::{Path, PathBuf};
 const ADDRESSES_FILE: &str = "server.json";
 /// The file with the token of a page that shares none with the documents.
 pub(in crate::cli) const PAGE_TOKEN_FILE: &str = "pages.token";
-
-/// Returns the file with the secret of the local cluster in `dir`. The first call creates it.
-pub(in crate::cli) fn provide_secret(dir: &Path) -> Result<PathBuf, CliError> {
-    provide(dir.join(SECRET_FILE), || ClusterSecret::generate().map(|secret| secret.to_string()))
-}
-
-/// Returns the file with the token of the local cluster in `dir`. The first call creates it.
-pub(in crate::cli) fn provide_token(dir: &Path) -> Result<PathBuf, CliError> {
-    provide(dir.join(TOKEN_FILE), credentials::new_token)
-}
-
-fn provide(file: PathBuf, make: impl FnOnce() -> Result<String, KeyError>) -> Result<PathBuf, CliError> {
-    if !file.exists() {
-        credentials::store(&file, &make().map_err(CliError::failed)?).map_err(CliError::failed)?;
-    }
-    Ok(file)
-}
 
 /// Returns the file with the token of the server or the local cluster in `dir`, if it has one.
 pub(in crate::cli) fn token_in(dir: &Path) -> Option<PathBuf> {

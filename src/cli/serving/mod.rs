@@ -19,8 +19,6 @@ pub(super) use options::list;
 #[cfg(feature = "ring")]
 pub(super) use options::time;
 pub(super) use options::{OTHER_VARIABLES, ServerArgs};
-pub(super) use server::Server;
-#[cfg(all(feature = "http", feature = "ring"))]
-pub(super) use service::at_end_of_input;
+pub(super) use server::{Server, page_login};
 #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
 pub(super) use service::{ReadyMessage, listens, stop_requests};

@@ -23,6 +23,15 @@ pub(in crate::cli) struct Server {
     has_own_token: bool,
 }
 
+/// Returns a login address for the node's web page, if it has one.
+#[cfg_attr(not(feature = "pages"), allow(unused_variables, reason = "a build without pages has none"))]
+pub(in crate::cli) fn page_login(running: &Running) -> Option<String> {
+    cfg_select! {
+        feature = "pages" => running.page_login(),
+        _ => None,
+    }
+}
+
 impl Server {
     /// Creates the node. It has the overview and the identity that its directory holds, and it demands credentials.
     pub(in crate::cli) fn new(config: &Config) -> Result<Self, CliError> {

@@ -1,6 +1,6 @@
 //! The server of a service: its defaults, and its life in the foreground.
 
-use super::server::Server;
+use super::server::{Server, page_login};
 use crate::cli::CliError;
 use crate::cli::process::die_with_parent;
 use crate::cli::terminal::Terminal;
@@ -81,7 +81,7 @@ impl Server {
         let own_dir = dir.filter(|_| self.has_own_token());
         let ReadyMessage { facts, line } = up(&running);
         // A supervisor reads one line only, and asks for its own login addresses.
-        let page = crate::cli::pages::login_of(&running).filter(|_| json || !supervised);
+        let page = page_login(&running).filter(|_| json || !supervised);
         if json {
             let mut all = Map::new();
             all.insert("event".into(), json!("up"));
@@ -111,7 +111,7 @@ impl Server {
 
 /// Calls `act` when standard input closes, which means that the parent has exited or requests a stop.
 /// This also works if the parent exited before [`die_with_parent`] was called.
-pub(in crate::cli) fn at_end_of_input(act: impl FnOnce() + Send + 'static) {
+fn at_end_of_input(act: impl FnOnce() + Send + 'static) {
     std::thread::spawn(move || {
         // The content has no meaning.
         let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());

@@ -1,21 +1,18 @@
-//! A cluster of servers as processes on this machine.
+//! `nodewright stego up`: the servers of the steganography service as processes on this machine.
 
 use crate::cli::CliError;
-use crate::cli::pages::{self, ChildPage};
-use crate::cli::serving::folder_access::{provide_secret, provide_token};
+use crate::cli::local_cluster::{LocalCluster, PagePort, refuse_node_variables};
 use crate::cli::serving::stop_requests;
-use crate::cli::store_folder::{FolderClaim, Layout, START_TIMEOUT, check_stopped};
-use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
+use crate::cli::store_folder::{Layout, START_TIMEOUT, check_stopped};
+use crate::cli::supervise::{ChildEvent, Restart};
 use crate::cli::terminal::Terminal;
 use crate::cli::token::token;
 use crate::runtime::transport::private;
 use crate::service::stego::api::StegoClient;
 use serde_json::json;
-use socket2::Socket;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 /// Set up and run a cluster of servers on this machine
 #[derive(clap::Args)]
@@ -70,22 +67,12 @@ impl PollInterval {
     pub const AS_IN_FILES: PollInterval = PollInterval { heartbeat: 1.0, failure: 3.0, election: 2.0 };
 }
 
-struct StegoPorts {
-    address: SocketAddr,
-    /// A bound socket that does not listen. It reserves the port, even while the server is down.
-    _port: Socket,
-    /// The reserved port of the web page.
-    page: (Socket, SocketAddr),
-}
-
-/// Processes of a cluster; killed when dropped.
+/// The servers on this machine; killed when dropped.
 pub struct StegoCluster {
-    members: Vec<StegoPorts>,
-    processes: Supervisor,
-    dir: PathBuf,
+    addresses: Vec<String>,
+    pub local: LocalCluster,
     /// `None` if clients need no token.
     token: Option<String>,
-    claim: FolderClaim,
 }
 
 impl StegoCluster {
@@ -98,29 +85,20 @@ impl StegoCluster {
         pace: PollInterval,
         insecure: bool,
     ) -> Result<Self, CliError> {
-        let claim = FolderClaim::take(dir, Layout::Stego)?;
+        let mut local = LocalCluster::claim(dir, Layout::Stego)?;
         check_stopped(dir, (1..=servers).map(|number| format!("server{number}")))?;
-        let (secret, token_file) = (provide_secret(dir)?, (!insecure).then(|| provide_token(dir)).transpose()?);
-        let token = token(token_file.as_ref())?;
-        let (mut members, keep) = (Vec::new(), |port| keep((Ipv4Addr::LOCALHOST, port).into()));
+        local.provide_credentials(None, insecure)?;
+        let mut cluster = StegoCluster { addresses: Vec::new(), token: token(local.token_file())?, local };
         for number in 0..servers {
-            let base = base_port.map_or(0, |base| base + number);
-            let refused = |error: io::Error| CliError::failed(format!("port {base} of server{}: {error}", number + 1));
-            let (port, address) = keep(base).map_err(refused)?;
-            members.push(StegoPorts { address, _port: port, page: keep(0).map_err(CliError::failed)? });
+            let port = base_port.map_or(0, |base| base + number);
+            let refused = |error| CliError::failed(format!("port {port} of server{}: {error}", number + 1));
+            let address = cluster.local.reserve_port((Ipv4Addr::LOCALHOST, port)).map_err(refused)?;
+            cluster.addresses.push(address.to_string());
         }
-        let mut cluster =
-            StegoCluster { members, processes: Supervisor::default(), dir: dir.to_path_buf(), token, claim };
-        for (number, member) in cluster.members.iter().enumerate() {
-            let name = format!("server{}", number + 1);
-            let mut command = supervise::node_command().map_err(CliError::failed)?;
-            command.args(["stego", "serve", "--supervised", "--json", "--config"]).arg(cluster.file(number));
-            command.args(pages::child_arguments(member.page.1));
-            command.arg("--dir").arg(dir.join(&name)).arg("--secret-file").arg(&secret);
-            if let Some(file) = &token_file {
-                command.arg("--token-file").arg(file);
-            }
-            cluster.processes.add(&name, command, dir.join(format!("{name}.log")));
+        for number in 0..cluster.server_count() {
+            let (name, file) = (format!("server{}", number + 1), cluster.file(number));
+            let folder = cluster.local.folder_options(&name);
+            cluster.local.add_node("stego", &name, PagePort::Own)?.args(["--json", "--config"]).arg(file).args(folder);
         }
         cluster.write_files(workers, pace).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
         Ok(cluster)
@@ -128,18 +106,17 @@ impl StegoCluster {
 
     fn write_files(&self, workers: u32, pace: PollInterval) -> io::Result<()> {
         let PollInterval { heartbeat, failure, election } = pace;
-        for (number, member) in self.members.iter().enumerate() {
-            let others = self.members.iter().enumerate().filter(|(other, _)| *other != number);
-            let peers: Vec<String> = others
-                .map(|(other, it)| format!("    {{ id = {}, address = \"{}\" }},\n", other + 1, it.address))
-                .collect();
+        for (number, address) in self.addresses.iter().enumerate() {
+            let others = self.addresses.iter().enumerate().filter(|(other, _)| *other != number);
+            let peers: Vec<String> =
+                others.map(|(other, it)| format!("    {{ id = {}, address = \"{}\" }},\n", other + 1, it)).collect();
             let text = format!(
                 "[server]\nid = {}\naddress = \"{}\"\n\n[peers]\npeers = [\n{}]\n\n[election]\n\
                  heartbeat_interval_secs = {heartbeat}\nelection_timeout_secs = {election}\n\
                  failure_timeout_secs = {failure}\nmonitor_interval_secs = {heartbeat}\n\n\
                  [encryption]\nthread_pool_size = {workers}\nmax_queue_size = 100\n",
                 number + 1,
-                member.address,
+                address,
                 peers.concat(),
             );
             private::replace(&self.file(number), text.as_bytes())?;
@@ -149,30 +126,20 @@ impl StegoCluster {
              duration_seconds = 30.0\nrequest_processing_ms = 0\nload_per_request = 0.1\n",
             self.addresses()
         );
-        private::replace(&self.dir.join("client.toml"), text.as_bytes())
+        private::replace(&self.local.dir().join("client.toml"), text.as_bytes())
     }
 
     fn file(&self, number: usize) -> PathBuf {
-        self.dir.join(format!("server{}.toml", number + 1))
+        self.local.dir().join(format!("server{}.toml", number + 1))
     }
 
     pub fn server_count(&self) -> usize {
-        self.members.len()
+        self.addresses.len()
     }
 
     /// Returns the addresses of all servers.
     pub fn addresses(&self) -> Vec<String> {
-        self.members.iter().map(|member| member.address.to_string()).collect()
-    }
-
-    pub fn pid(&self, number: usize) -> Option<u32> {
-        self.processes.pid(number)
-    }
-
-    /// Starts a server's process and waits until it listens. From the main thread only:
-    /// the child dies with the thread that started it.
-    pub fn start(&mut self, number: usize) -> io::Result<()> {
-        self.processes.start(number)
+        self.addresses.clone()
     }
 
     /// Waits until all running servers agree on a running leader, and returns its index.
@@ -183,46 +150,32 @@ impl StegoCluster {
 
     /// Waits until all running servers agree on a running leader. Returns its index, or `None` if the wait `is_stopped` first.
     fn ready_unless(&self, is_stopped: impl Fn() -> bool) -> Result<Option<usize>, CliError> {
-        let until = Instant::now() + START_TIMEOUT;
-        loop {
-            if let Some(leader) = self.leader() {
-                self.claim.ready();
-                return Ok(Some(leader));
-            }
-            if is_stopped() {
-                return Ok(None);
-            }
-            if Instant::now() > until {
-                return Err(CliError::failed(format!(
+        self.local.await_ready(is_stopped, || {
+            self.leader().ok_or_else(|| {
+                format!(
                     "no leader is known to all within {START_TIMEOUT:?}, so the cluster is stopped: use the --servers of \
                      its first start, and read the logs in {}",
-                    self.dir.display()
-                )));
-            }
-            std::thread::sleep(LOOK);
-        }
+                    self.local.dir().display()
+                )
+            })
+        })
     }
 
     /// Returns the index of the leader, if all running servers agree on a running leader.
     pub fn leader(&self) -> Option<usize> {
-        let running = self.members.iter().enumerate().filter(|(number, _)| self.processes.is_running(*number));
-        let addresses: Vec<String> = running.map(|(_, member)| member.address.to_string()).collect();
+        let running = self.addresses.iter().enumerate().filter(|(number, _)| self.local.processes.is_running(*number));
+        let addresses: Vec<String> = running.map(|(_, address)| address.clone()).collect();
         let stats = self.token.iter().fold(StegoClient::new("up", addresses), StegoClient::token).stats();
         let mut leaders = stats.iter().map(|(_, stats)| stats.as_ref().ok().and_then(|stats| stats.leader));
         let leader = leaders.next()??;
         let place = usize::try_from(leader).ok()?.checked_sub(1)?;
         let all = leaders.all(|other| other == Some(leader));
-        (all && place < self.members.len() && self.processes.is_running(place)).then_some(place)
-    }
-
-    #[cfg(feature = "lab")]
-    pub fn kill(&mut self, number: usize) -> io::Result<()> {
-        self.processes.kill(number)
+        (all && place < self.addresses.len() && self.local.processes.is_running(place)).then_some(place)
     }
 }
 
 pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    supervise::refuse_node_variables()?;
+    refuse_node_variables()?;
     let interrupted = stop_requests(false)?;
     let pace = if args.as_in_files { PollInterval::AS_IN_FILES } else { PollInterval::QUICK };
     let mut cluster = StegoCluster::open(&args.dir, args.servers, args.base_port, args.workers, pace, args.insecure)?;
@@ -236,17 +189,14 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     };
     let addresses = cluster.addresses();
     for (number, address) in addresses.iter().enumerate() {
-        cluster.start(number).map_err(CliError::failed)?;
-        say("up", number, address, cluster.pid(number), &format!("answers at {address}"));
+        cluster.local.processes.start(number).map_err(CliError::failed)?;
+        say("up", number, address, cluster.local.processes.pid(number), &format!("answers at {address}"));
     }
     let Some(leader) = cluster.ready_unless(|| !interrupted.is_empty())? else {
-        cluster.processes.stop();
+        cluster.local.processes.stop();
         return Ok(());
     };
-    let page = |(number, member): (u16, &StegoPorts)| {
-        ChildPage::new(&args.dir, format!("server{number}"), member.page.1.to_string())
-    };
-    let pages = pages::announce(terminal, args.json, (1..).zip(&cluster.members).map(page).collect());
+    let pages = cluster.local.announce_pages(terminal, args.json);
     if args.json {
         terminal.json(
             &json!({ "event": "ready", "servers": cluster.server_count(), "leader": leader + 1, "dir": args.dir, "pages": pages }),
@@ -260,8 +210,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         ));
     }
     let rule = if args.restart { Restart::AtOnce } else { Restart::Never };
-    let watched = cluster.processes.watch(rule, &interrupted, |processes, event| {
-        let Some((number, event)) = event else { return Ok(()) };
+    cluster.local.supervise(rule, &interrupted, |processes, number, event| {
         let address = &addresses[number];
         match event {
             ChildEvent::Up => say("up", number, address, processes.pid(number), "is up again"),
@@ -271,7 +220,5 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             }
         }
         Ok(())
-    });
-    cluster.processes.stop();
-    watched
+    })
 }

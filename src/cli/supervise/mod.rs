@@ -7,7 +7,7 @@
 mod respawn;
 mod supervisor;
 
-pub use supervisor::{ChildEvent, Restart, Supervisor};
+pub use supervisor::{ChildEvent, Restart, Supervisor, WATCH_INTERVAL};
 
 use super::process::signal;
 use rustix::process::Signal;
@@ -25,46 +25,16 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Number of log lines that are shown when a child ends unexpectedly.
 const LOG_LINES: usize = 5;
 /// Polling interval.
-pub const LOOK: Duration = Duration::from_millis(20);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reserves a port by binding it without listening. Only a process that binds exactly this port can use it. The
 /// reservation remains while that process is down. Port 0 lets the system choose.
-pub fn keep(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
+pub fn reserve_port(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
     let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
     Ok((socket, address))
-}
-
-/// The variables that the nodes of a service inherit. The parent chooses all their other settings.
-const INHERITED: [&str; 2] = ["NODEWRIGHT_DISK_WARNING_BYTES", "NODEWRIGHT_INSECURE"];
-
-/// Returns this program as the command for a node of a service.
-pub fn node_command() -> io::Result<Command> {
-    let mut command = Command::new(std::env::current_exe()?);
-    for (name, _) in std::env::vars_os() {
-        if name.as_encoded_bytes().starts_with(b"NODEWRIGHT_") && !INHERITED.iter().any(|it| name == *it) {
-            command.env_remove(name);
-        }
-    }
-    Ok(command)
-}
-
-/// Refuses to run a local cluster while the environment has settings that its nodes would not get. The user would
-/// otherwise rely on a setting, such as a token, that has no effect.
-#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
-pub(super) fn refuse_node_variables() -> Result<(), super::CliError> {
-    let mut ignored = crate::service::config::Config::variables(&super::serving::OTHER_VARIABLES);
-    ignored.retain(|name| !INHERITED.contains(&name.as_str()));
-    if ignored.is_empty() {
-        return Ok(());
-    }
-    Err(super::CliError::usage(format!(
-        "{} would have no effect, because this command chooses the settings of its nodes (nothing was started): \
-         unset each variable and use the options of this command, or start the nodes with `serve`",
-        ignored.join(", ")
-    )))
 }
 
 /// A child process that exits with its parent, and is killed on drop.
@@ -168,7 +138,7 @@ pub fn stop(mut all: Vec<Supervised>) {
     }
     let until = Instant::now() + STOP_TIMEOUT;
     while all.iter_mut().any(|process| matches!(process.ended(), Ok(None))) && Instant::now() < until {
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -204,9 +174,9 @@ mod tests {
 
     #[test]
     fn a_kept_port_is_kept() {
-        let (_kept, address) = keep(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a port");
+        let (_kept, address) = reserve_port(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a port");
         let listens = std::net::TcpListener::bind(address).expect("who asks for it gets it");
-        assert!(keep(address).is_err(), "while somebody listens there it is taken");
+        assert!(reserve_port(address).is_err(), "while somebody listens there it is taken");
         drop(listens);
     }
 }

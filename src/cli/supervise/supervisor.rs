@@ -2,7 +2,6 @@
 
 use super::respawn::Respawn;
 use super::{Supervised, log_tail};
-use crate::cli::CliError;
 use rustix::process::Signal;
 use std::ffi::OsStr;
 use std::io::{self, BufRead, BufReader};
@@ -10,8 +9,8 @@ use std::path::PathBuf;
 use std::process::{ChildStdout, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
-/// Interval between two looks at the children.
-const WATCH_EVERY: Duration = Duration::from_millis(100);
+/// Interval between two calls of [`Supervisor::poll`].
+pub const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What happens to a child that ends by itself.
 #[derive(Copy, Clone, Debug)]
@@ -26,7 +25,7 @@ pub enum Restart {
     },
 }
 
-/// A change that [`Supervisor::watch`] has noticed.
+/// A change that [`Supervisor::poll`] has noticed.
 #[derive(Debug)]
 pub enum ChildEvent {
     /// A restarted child has printed its first line.
@@ -59,10 +58,11 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// Adds a child without starting it. Its standard error is appended to `log`.
-    pub fn add(&mut self, name: impl Into<String>, command: Command, log: PathBuf) {
+    /// Adds a child without starting it. Its standard error is appended to `log`. Returns its command.
+    pub fn add(&mut self, name: impl Into<String>, command: Command, log: PathBuf) -> &mut Command {
         let (name, respawn) = (name.into(), Respawn::default());
-        self.children.push(Child { name, command, log, process: None, starting: None, respawn, again_at: None });
+        let child = Child { name, command, log, process: None, starting: None, respawn, again_at: None };
+        &mut self.children.push_mut(child).command
     }
 
     /// Appends arguments to the commands of all children.
@@ -131,26 +131,11 @@ impl Supervisor {
         self.children[number].process.take().map(|mut process| process.wait()).transpose()
     }
 
-    /// Restarts children by `rule`, until `stop` receives a value or `look` fails. The children keep running.
-    ///
-    /// `look` gets each event with the child's number, and `None` after each round of events.
-    pub fn watch(
-        &mut self,
-        rule: Restart,
-        stop: &flume::Receiver<()>,
-        mut look: impl FnMut(&Self, Option<(usize, ChildEvent)>) -> Result<(), CliError>,
-    ) -> Result<(), CliError> {
-        loop {
-            for number in 0..self.children.len() {
-                if let Some(event) = self.children[number].advance(rule) {
-                    look(self, Some((number, event)))?;
-                }
-            }
-            look(self, None)?;
-            if stop.recv_timeout(WATCH_EVERY).is_ok() {
-                return Ok(());
-            }
-        }
+    /// Notices which children have ended or have come up, and restarts those that are due by `rule`. Returns each event
+    /// with the number of its child. Call it every [`WATCH_INTERVAL`].
+    pub fn poll(&mut self, rule: Restart) -> Vec<(usize, ChildEvent)> {
+        let children = self.children.iter_mut().enumerate();
+        children.filter_map(|(number, child)| Some((number, child.advance(rule)?))).collect()
     }
 
     /// Asks all children to exit, and kills those that still run after the time limit.
@@ -230,22 +215,15 @@ mod tests {
         command.args(["-c", "if mkdir 1 || mkdir 2; then echo up; else echo broken >&2; exit 3; fi"]).current_dir(&dir);
         supervisor.add("x", command, dir.join("log"));
         supervisor.start_all().expect("starts");
-        let ((stop, stopped), mut ends) = (flume::unbounded(), 0);
-        let watched = supervisor.watch(rule, &stopped, |supervisor, event| {
-            match event {
-                Some((_, ChildEvent::Ended { again_in, failure, .. })) => {
-                    ends += 1;
-                    seen.push(format!(
-                        "{again_in:?}{}",
-                        if failure.is_some_and(|it| it.ends_with("broken")) { " broken" } else { "" }
-                    ));
+        while seen.len() < 3 && !supervisor.all_stay_down() {
+            for (_, event) in supervisor.poll(rule) {
+                if let ChildEvent::Ended { again_in, failure, .. } = event {
+                    let shows_log = failure.is_some_and(|it| it.ends_with("broken"));
+                    seen.push(format!("{again_in:?}{}", if shows_log { " broken" } else { "" }));
                 }
-                None if ends == 3 || supervisor.all_stay_down() => stop.send(()).expect("is watched"),
-                _ => {}
             }
-            Ok(())
-        });
-        watched.expect("ends when asked");
+            std::thread::sleep(WATCH_INTERVAL);
+        }
         std::fs::remove_dir_all(dir).expect("is removed");
         seen
     }

@@ -1,7 +1,7 @@
 //! The measured cluster, as the parent controls it: one process per node, with a secret generated for the run.
 
 use super::children::Child;
-use nodewright::cli::supervise::keep;
+use nodewright::cli::supervise::reserve_port;
 use nodewright::protocol::delivery::Delivery;
 use nodewright::runtime::transport::keys::ClusterSecret;
 use std::ffi::OsString;
@@ -85,7 +85,7 @@ impl MeshCluster {
 
     /// Makes the directory and the secret of a cluster that has no nodes yet. Returns it with a port for each node.
     pub(super) fn prepare(nodes: usize) -> io::Result<(MeshCluster, Vec<u16>)> {
-        let kept = (0..nodes).map(|_| keep((Ipv4Addr::LOCALHOST, 0).into())).collect::<io::Result<Vec<_>>>()?;
+        let kept = (0..nodes).map(|_| reserve_port((Ipv4Addr::LOCALHOST, 0).into())).collect::<io::Result<Vec<_>>>()?;
         let (sockets, ports): (_, Vec<u16>) = kept.into_iter().map(|(socket, at)| (socket, at.port())).unzip();
         let dir = std::env::temp_dir().join(format!("nodewright-bench-{}-{}", std::process::id(), ports[0]));
         std::fs::create_dir_all(&dir)?;

@@ -231,7 +231,7 @@ fn measured_failover(kills: usize, dir: &std::path::Path, terminal: &Terminal) -
     let failed = |failure: nodewright::cli::CliError| io::Error::other(failure.message);
     let mut cluster = Processes::open(dir, 3, None, true).map_err(failed)?;
     for number in 0..cluster.node_count() {
-        cluster.start(number)?;
+        cluster.local.processes.start(number)?;
     }
     cluster.ready().map_err(failed)?;
     let mut client = HttpClient::new(cluster.addresses()).timeout(PATIENCE);
@@ -253,10 +253,10 @@ fn measured_failover(kills: usize, dir: &std::path::Path, terminal: &Terminal) -
             }
         };
         let begin = Instant::now();
-        cluster.kill(leader)?;
+        cluster.local.processes.kill(leader)?;
         client.insert("failover", &json!({ "kill": kill })).map_err(io::Error::other)?;
         nanos.push(begin.elapsed().as_nanos() as u64);
-        cluster.start(leader)?;
+        cluster.local.processes.start(leader)?;
     }
     terminal.progress_done();
     Ok(nanos)

@@ -3,7 +3,7 @@
 use super::children::Child;
 use super::plain_log::PlainLog;
 use super::ring_client::RingClient;
-use nodewright::cli::supervise::{LOOK, Supervised, keep};
+use nodewright::cli::supervise::{POLL_INTERVAL, Supervised, reserve_port};
 use nodewright::runtime::transport::keys::ClusterSecret;
 use nodewright::service::ring::durability::Durability;
 use std::io;
@@ -35,7 +35,8 @@ pub(super) struct RingCluster {
 impl RingCluster {
     /// Starts five nodes and a gateway, and waits until they are ready.
     pub(super) fn start(level: Durability, min_part: u64) -> io::Result<Self> {
-        let kept = (0..=NODES).map(|_| keep((Ipv4Addr::LOCALHOST, 0).into())).collect::<io::Result<Vec<_>>>()?;
+        let kept =
+            (0..=NODES).map(|_| reserve_port((Ipv4Addr::LOCALHOST, 0).into())).collect::<io::Result<Vec<_>>>()?;
         let (ports, addresses): (Vec<_>, Vec<_>) = kept.into_iter().unzip();
         let mut addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         let at_gateway = addresses.pop().unwrap_or_default();
@@ -206,7 +207,7 @@ pub(super) fn within(what: &str, mut so: impl FnMut() -> io::Result<bool>) -> io
             other if Instant::now() > until => {
                 return Err(io::Error::other(format!("the ring is not {what} within {PATIENCE:?}: {other:?}")));
             }
-            _ => std::thread::sleep(LOOK), // polling interval
+            _ => std::thread::sleep(POLL_INTERVAL), // polling interval
         }
     }
 }

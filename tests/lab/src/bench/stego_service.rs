@@ -46,7 +46,7 @@ impl Service {
         let cluster = StegoCluster::open(&dir, servers, None, workers, pace, true).map_err(failed)?;
         let mut service = Service { cluster, dir, leader: 0 };
         for number in 0..service.cluster.server_count() {
-            service.cluster.start(number)?;
+            service.cluster.local.processes.start(number)?;
         }
         service.leader = service.cluster.ready().map_err(failed)?;
         Ok(service)
@@ -58,7 +58,7 @@ impl Service {
     }
 
     fn processes(&self) -> impl Iterator<Item = ProcessUse> {
-        (0..self.cluster.server_count()).filter_map(|number| self.cluster.pid(number)).map(ProcessUse)
+        (0..self.cluster.server_count()).filter_map(|number| self.cluster.local.processes.pid(number)).map(ProcessUse)
     }
 
     /// Returns the highest peak resident memory of all servers, in bytes.
@@ -107,7 +107,7 @@ impl Service {
 impl Drop for Service {
     fn drop(&mut self) {
         for number in 0..self.cluster.server_count() {
-            let _ = self.cluster.kill(number); // before its files are deleted
+            let _ = self.cluster.local.processes.kill(number); // before its files are deleted
         }
         let _ = std::fs::remove_dir_all(&self.dir);
     }
@@ -263,10 +263,10 @@ fn measured_failover(name: &str, pace: PollInterval, kills: usize, terminal: &Te
         let mut client = StegoClient::new("failover", others.clone());
         assigned(&mut client, &others, &task(2 * kill as u64))?;
         let begun = Instant::now();
-        service.cluster.kill(leader)?;
+        service.cluster.local.processes.kill(leader)?;
         assigned(&mut client, &others, &task(2 * kill as u64 + 1))?;
         nanos.push(begun.elapsed().as_nanos() as u64);
-        service.cluster.start(leader)?;
+        service.cluster.local.processes.start(leader)?;
     }
     terminal.progress_done();
     Ok(nanos)

@@ -155,7 +155,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
 fn soak(args: &Args, dir: &std::path::Path, terminal: &Terminal) -> Result<SoakVerdict, CliError> {
     let mut cluster = DocsCluster::open(dir, args.nodes, None, true)?;
     for number in 0..cluster.node_count() {
-        cluster.start(number).map_err(CliError::failed)?;
+        cluster.local.processes.start(number).map_err(CliError::failed)?;
     }
     cluster.ready()?;
     let shared =
@@ -220,14 +220,14 @@ fn rounds(
         }
         let struck = &order[..count.min(nodes)];
         for number in struck {
-            cluster.kill(*number).map_err(CliError::failed)?;
+            cluster.local.processes.kill(*number).map_err(CliError::failed)?;
         }
         let begin = Instant::now();
         if count <= nodes - (nodes / 2 + 1) {
             wait_for(shared, 5)?; // a majority is left: writes go on
         }
         for number in struck {
-            cluster.start(*number).map_err(CliError::failed)?;
+            cluster.local.processes.start(*number).map_err(CliError::failed)?;
         }
         wait_for(shared, 1)?;
         let took = begin.elapsed().as_millis() as u64;
