@@ -13,6 +13,7 @@ use crate::cli::tls::ClientTlsArgs;
 use crate::cli::values::duration;
 use crate::node::{Node, Running};
 use crate::protocol::replicated_log::{GroupFounded, GroupSource, LogLeader, LogLoading, NewGroup, ReplicaStatus};
+use crate::runtime::transport::PeerAddr;
 use crate::runtime::transport::private;
 use crate::service::documents::http::{HttpClient, Problem, client};
 use crate::web::BearerToken;
@@ -54,11 +55,8 @@ pub(super) struct StoreArgs {
 /// Reads the address of a node's HTTP server: `HOST:PORT`, or the URL that `docs up` and `docs serve` print.
 fn address(text: &str) -> Result<String, String> {
     let endpoint = Endpoint::new(text, None);
-    let address = endpoint.address();
-    match address.rsplit_once(':') {
-        Some((host, port)) if !host.is_empty() && !address.contains('/') && port.parse::<u16>().is_ok() => {
-            Ok(text.into())
-        }
+    match endpoint.address().parse() {
+        Ok(PeerAddr { name: None, .. }) => Ok(text.into()),
         _ => Err("write HOST:PORT or http://HOST:PORT, or https://HOST:PORT for TLS".into()),
     }
 }
@@ -380,6 +378,21 @@ impl Drop for StoreTarget<'_> {
     fn drop(&mut self) {
         if let Some(running) = &self.embedded {
             running.stop();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_needs_a_host_and_a_port_that_can_be_dialled() {
+        for good in ["db.example:8080", "127.0.0.1:8080", "[::1]:8080", "http://localhost:8080", "https://db:443"] {
+            assert_eq!(address(good).as_deref(), Ok(good));
+        }
+        for bad in ["8080", ":8080", "db", "db:http", "db:0", "::1:8080", "n1@db:8080", "db/v1:8080"] {
+            assert!(address(bad).is_err(), "{bad}");
         }
     }
 }
