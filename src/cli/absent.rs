@@ -1,4 +1,12 @@
-//! Commands that are missing from this build, because they need another Cargo feature.
+//! Commands that this program does not contain.
+//!
+//! A command that needs another Cargo feature is refused with the way to get it. `sim`, `soak` and `bench` are handed
+//! to the program `nodewright-lab`.
+
+use super::CliError;
+use std::io::ErrorKind;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 /// Optional commands: the name, whether this build contains the command, and its feature.
 const OPTIONAL: [(&str, bool, &str); 10] = [
@@ -20,6 +28,28 @@ pub(super) fn explain(name: &str) -> Option<String> {
     Some(format!(
         "this small build has no command '{name}'. Run ./Build.sh for all commands, then \
          target/image/nodewright {name}. (The command needs the feature `{feature}`.)"
+    ))
+}
+
+/// Commands of the laboratory.
+pub(super) const LAB_COMMANDS: [&str; 3] = ["bench", "sim", "soak"];
+
+const LAB_PROGRAM: &str = "nodewright-lab";
+
+/// Replaces this process by the laboratory with the same arguments, so signals and the exit status are its own.
+/// Returns only if the laboratory does not start.
+pub(super) fn start_lab(command: &str) -> CliError {
+    // The program beside this one comes first, because it is most likely of the same version.
+    let beside = std::env::current_exe().ok().map(|own| own.with_file_name(LAB_PROGRAM)).filter(|path| path.is_file());
+    let program = beside.unwrap_or_else(|| LAB_PROGRAM.into());
+    let error = Command::new(&program).args(std::env::args_os().skip(1)).exec();
+    let cause = match error.kind() {
+        ErrorKind::NotFound => "is neither beside this program nor on PATH".into(),
+        _ => format!("does not start ({}: {error})", program.display()),
+    };
+    CliError::usage(format!(
+        "`{command}` needs the program {LAB_PROGRAM}, which {cause}. Nothing was started. To install it, run in the source \
+         folder: cargo install --path tests/lab --locked"
     ))
 }
 

@@ -1,4 +1,4 @@
-//! The options by which a command finds the nodes of a running cluster.
+//! Finds the nodes of a running cluster by the options of a command, and connects to one of them.
 
 use super::CliError;
 use super::serving::folder_access::ServerAccess;
@@ -114,4 +114,10 @@ fn addresses_in(dir: &Path) -> Option<Vec<String>> {
     let file: toml::Table = read("client.toml")?.parse().ok()?;
     let servers = file.get("client")?.get("server_addresses")?.as_array()?;
     servers.iter().map(|server| server.as_str().map(String::from)).collect()
+}
+
+/// Lists the node's types of actors, each with whether its states are in a database.
+pub(super) fn actor_types(stats: &Value) -> impl Iterator<Item = (&str, bool)> {
+    let components = stats["components"].as_object().into_iter().flatten();
+    components.filter_map(|(name, rows)| Some((name.strip_prefix("actor.")?, rows["uses a database"] == "true")))
 }

@@ -1,33 +1,38 @@
-//! The `nodewright` command. Arguments are parsed into typed options once. Each subcommand is a module with `Args`
-//! and `run`.
+//! The `nodewright` command. Arguments are parsed into typed options once. Each subcommand is a module with `Args` and
+//! `run`. The doc comments of `Args` are its help text.
 //!
-//! Exit status: 0 success, 1 a verdict failed or a node is unhealthy,
-//! 2 the usage or the configuration is wrong (nothing was started).
+//! The subcommands share these modules:
+//!
+//! | module | job |
+//! |---|---|
+//! | `arguments` `values` `absent` | parsing; durations and sizes; commands that this build lacks |
+//! | `terminal` `escape` `several` | output; harmless text for terminals and spreadsheets; the summary of several items |
+//! | `input_file` `steady_file` | inputs, also those that another program is writing |
+//! | `output_file` `scratch_file` | results that get their name only when complete; temporary files |
+//! | `serving` `rest_args` `tls` `s3` | the options and the life of every server |
+//! | `local_cluster` `supervise` `process` | the `up` commands; child processes; system calls of this process |
+//! | `store_folder` `cluster_args` `new_group` | one store in each folder; finding a cluster; the first index after a restore |
+//! | `node_control` `payload` `records` | the lines, test messages and records of `node` and `mesh` |
+//!
+//! Exit status: 0 success, 1 a verdict failed or a node is unhealthy, 2 the usage or the configuration is wrong
+//! (nothing was started). The help of each subcommand lists its further statuses.
 
 mod absent;
 mod arguments;
 mod escape;
-#[cfg(any(feature = "ring", feature = "stego"))]
-mod free_name;
-#[cfg(feature = "http")]
-mod http_limits;
 #[cfg(any(feature = "http", feature = "ring"))]
 mod input_file;
 #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
 pub mod local_cluster;
 #[cfg(any(feature = "http", feature = "ring"))]
 mod new_group;
-#[cfg(any(feature = "actors", feature = "ring"))]
-mod node_stats;
-#[cfg(feature = "http")]
-mod origins;
+mod node_control;
 mod output_file;
 pub mod payload;
 pub mod process;
-#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
-mod progress;
 pub mod records;
-mod report;
+#[cfg(feature = "http")]
+mod rest_args;
 #[cfg(feature = "s3")]
 mod s3;
 mod scratch_file;
@@ -44,15 +49,12 @@ pub mod supervise;
 pub mod terminal;
 #[cfg(any(feature = "pages", feature = "ring", feature = "stego_service"))]
 mod tls;
-#[cfg(any(feature = "ring", feature = "stego_service"))]
-mod token;
 pub mod traces;
 pub mod values;
 pub mod verdict;
 
 #[cfg(feature = "actors")]
 mod actors;
-mod check;
 #[cfg(feature = "cloud")]
 pub mod cloud;
 #[cfg(feature = "ring")]
@@ -64,7 +66,6 @@ mod demo;
 pub mod docs;
 mod health;
 mod keygen;
-mod laboratory;
 #[cfg(feature = "replicated_log")]
 mod levels;
 #[cfg(feature = "pages")]
@@ -79,8 +80,6 @@ pub mod ring;
 mod status;
 #[cfg(feature = "stego")]
 pub mod stego;
-mod trace;
-pub mod verdict_args;
 
 use clap::{Parser, Subcommand};
 use std::fmt;
@@ -138,9 +137,9 @@ enum CliCommand {
     Upgrade(levels::UpgradeArgs),
     #[cfg(feature = "replicated_log")]
     Limits(levels::LimitsArgs),
-    Verdict(verdict_args::Args),
-    Check(check::Args),
-    Trace(trace::Args),
+    Verdict(verdict::Args),
+    Check(traces::CheckArgs),
+    Trace(traces::TraceArgs),
     #[cfg(feature = "http")]
     Docs(docs::Args),
     #[cfg(feature = "ring")]
@@ -186,8 +185,8 @@ impl CliCommand {
 pub fn main() -> ExitCode {
     run(|terminal| {
         let name = std::env::args_os().nth(1).and_then(|name| name.into_string().ok()).unwrap_or_default();
-        if laboratory::COMMANDS.contains(&name.as_str()) {
-            return Err(laboratory::start(&name));
+        if absent::LAB_COMMANDS.contains(&name.as_str()) {
+            return Err(absent::start_lab(&name));
         }
         if let Some(answer) = absent::explain(&name) {
             return Err(CliError::usage(answer));
@@ -217,9 +216,9 @@ pub fn main() -> ExitCode {
             CliCommand::Upgrade(args) => levels::upgrade(&args, terminal),
             #[cfg(feature = "replicated_log")]
             CliCommand::Limits(args) => levels::limits(&args, terminal),
-            CliCommand::Verdict(args) => verdict_args::run(&args, terminal),
-            CliCommand::Check(args) => check::run(&args, terminal),
-            CliCommand::Trace(args) => trace::run(&args, terminal),
+            CliCommand::Verdict(args) => verdict::run(&args, terminal),
+            CliCommand::Check(args) => traces::run_check(&args, terminal),
+            CliCommand::Trace(args) => traces::run_trace(&args, terminal),
             #[cfg(feature = "http")]
             CliCommand::Docs(args) => docs::run(args, terminal),
             #[cfg(feature = "ring")]

@@ -1,9 +1,15 @@
-//! The file into which a command writes its result.
+//! The file into which a command writes its result. It is written under a temporary name or none, synced, and then
+//! renamed.
 //!
-//! No result may replace a file that its command reads. The parser of the arguments reports the paths that the user has
-//! typed, and a command that finds further inputs in a folder reports those with [`protect_input`].
+//! No result may replace a file that its command reads. The argument parser registers the paths that the user has
+//! typed, and a command that finds further inputs in a folder registers those with [`protect_input`].
+//!
+//! Where no existing file may be replaced, the rename itself refuses a name that is taken. An earlier check would race
+//! with other programs.
 
 use super::{CliError, escape, scratch_file, terminal};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
@@ -256,6 +262,49 @@ impl Drop for OutputFile {
     }
 }
 
+/// Syncs `file`, which is open at `partial`, and moves it to `path`. An equal file there counts as success.
+#[cfg(any(feature = "ring", feature = "stego"))]
+pub(super) fn publish_new(file: &File, partial: &Path, path: &Path) -> io::Result<()> {
+    file.sync_all()?;
+    if move_if_free(partial, path)? {
+        return Ok(());
+    }
+    let is_equal = hash(path).is_some_and(|there| hash(partial) == Some(there));
+    fs::remove_file(partial)?;
+    is_equal.then_some(()).ok_or_else(|| io::Error::other("another file has taken this name meanwhile, and stays"))
+}
+
+/// Like [`publish_new`], but gives way to any file. Returns `path`, or a name such as `a.2.png` beside it.
+#[cfg(any(feature = "stego_service", feature = "cloud"))]
+pub(super) fn publish_beside(file: &File, partial: &Path, path: &Path) -> io::Result<std::path::PathBuf> {
+    file.sync_all()?;
+    let (mut next, mut number) = (path.to_owned(), 1_u64);
+    while !move_if_free(partial, &next)? {
+        number += 1;
+        next = path.with_extension(number.to_string()).with_added_extension(path.extension().unwrap_or_default());
+    }
+    Ok(next)
+}
+
+#[cfg(any(feature = "ring", feature = "stego"))]
+fn hash(path: &Path) -> Option<blake3::Hash> {
+    let file = path.is_file().then(|| File::open(path).ok())??;
+    Some(blake3::Hasher::new().update_reader(file).ok()?.finalize())
+}
+
+fn move_if_free(from: &Path, to: &Path) -> io::Result<bool> {
+    let moved = match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        // Some file systems lack the flag. An empty file then holds the name.
+        Err(Errno::INVAL | Errno::NOSYS) => File::create_new(to).and_then(|_| fs::rename(from, to)),
+        renamed => renamed.map_err(io::Error::from),
+    };
+    if moved.as_ref().is_err_and(|error| error.kind() == ErrorKind::AlreadyExists) {
+        return Ok(false);
+    }
+    let _ = File::open(folder_of(to)).and_then(|folder| folder.sync_all()); // the user may lack the right to read it
+    moved.map(|()| true)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -286,5 +335,21 @@ mod tests {
             assert_eq!(followed(&path).ok(), Some(None), "{path:?}");
         }
         fs::remove_dir_all(folder).expect("a folder");
+    }
+
+    #[test]
+    fn a_name_that_is_taken_keeps_its_file() {
+        let path = std::env::temp_dir().join(format!("nodewright-free-{}.txt", std::process::id()));
+        let partial = path.with_extension("part");
+        let written = |text: &str| fs::write(&partial, text).and_then(|()| File::open(&partial)).unwrap();
+        assert_eq!(
+            ["a", "a", "b"].map(|text| publish_new(&written(text), &partial, &path).is_ok()),
+            [true, true, false]
+        );
+        let next = publish_beside(&written("c"), &partial, &path).unwrap();
+        for (path, text) in [(path, "a"), (next, "c")] {
+            assert_eq!(fs::read_to_string(&path).unwrap(), text);
+            fs::remove_file(path).unwrap();
+        }
     }
 }

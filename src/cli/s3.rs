@@ -3,8 +3,8 @@
 use super::CliError;
 use super::cluster::add_own_key;
 use super::cluster_args::security_of;
+use super::serving::folder_access::read_token;
 use super::terminal::Terminal;
-use super::token::token;
 use crate::base::access_key::name_in;
 use crate::service::ring::client::Client;
 use crate::service::ring::gateway::s3::{HostName, ROOT, S3Front};
@@ -44,7 +44,7 @@ pub(super) fn start(
     options: GatewayOptions,
     own_names: &[HostName],
 ) -> Result<S3Front, CliError> {
-    let token = token(token_file)?.map(BearerToken::new).transpose().map_err(CliError::usage)?;
+    let token = read_token(token_file)?.map(BearerToken::new).transpose().map_err(CliError::usage)?;
     TcpListener::bind(&listen)
         .and_then(|listener| S3Front::start(listener, GatewayOptions { token, ..options }, own_names.into()))
         .map_err(|error| CliError::usage(format!("S3 at {listen}: {error}: choose another port")))
@@ -91,7 +91,7 @@ impl LocalS3 {
     /// Returns the key of an earlier start, or else a new one. A key that was removed never returns.
     fn key(&self, dir: &Path) -> Result<String, CliError> {
         let path = dir.join(KEY_FILE);
-        if let Some(key) = token(path.exists().then_some(&path))? {
+        if let Some(key) = read_token(path.exists().then_some(&path))? {
             match Client::new(&self.nodes).token(&key).ask(&RingRequest::Ping) {
                 Ok(_) => return Ok(key),
                 Err(ClientError::Denied(_)) => {}

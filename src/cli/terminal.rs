@@ -1,7 +1,10 @@
-//! Output of the command. Results go to standard output, everything else to standard error. Colours and progress are
-//! shown only on a terminal. Text never steers the terminal: its control codes are shown as escapes.
+//! Output of the command. Results go to standard output, everything else to standard error. Colours and progress bars
+//! are shown only on a terminal. Control codes in a text are shown as escapes, so stored data cannot manipulate the
+//! terminal.
 
 use super::escape;
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
@@ -187,6 +190,15 @@ impl Terminal {
         };
         format!("{0}\x1b[{code}m{text}{0}\x1b[0m", self.colour_mark)
     }
+}
+
+/// Returns a bar that is drawn by `template`. It shows only on a terminal, and only unless it `is_hidden`.
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+pub(super) fn styled_bar(total: Option<u64>, template: &str, is_hidden: bool) -> ProgressBar {
+    let style = ProgressStyle::with_template(template);
+    debug_assert!(style.is_ok(), "each template is a constant: {template}");
+    let target = if is_hidden { ProgressDrawTarget::hidden() } else { ProgressDrawTarget::stderr() };
+    ProgressBar::with_draw_target(total, target).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@
 //! The order is `H S* (F D*)* E`. Numbers are little-endian. Length and checksum cover the tag and the content.
 //! Files are names and bytes, so a backup does not depend on how a ring stores them.
 
-use crate::cli::progress::styled_bar;
+use crate::cli::terminal::styled_bar;
 use crate::protocol::replicated_log::ImageHead;
 use crate::service::ring::catalog::Labels;
 use serde::de::DeserializeOwned;

@@ -1,25 +1,35 @@
-//! `nodewright cluster backup`: writes the replicated state and all files into one file.
+//! `nodewright cluster backup`: writes the replicated state and all files into one file. See `archive` for its format.
+//!
+//! **Guarantee.** The backup shows one moment, or reports each file for which it does not.
+//!
+//! 1. The [`Source`] places a *hold*: until it is released or expires, the nodes delete no file content.
+//! 2. One node takes a snapshot of the replicated state (an *image*), which is copied into the backup.
+//! 3. The ring's catalog in that snapshot lists the files, with their hashes and labels. The [`FileCopier`] reads each
+//!    from any node. A file counts as copied only if its bytes have the listed hash, so neither a rename nor a lost hold
+//!    goes unnoticed.
+//! 4. The finished file is read again and verified before it gets its name.
 
-use super::archive::{self, Head, Totals, Writer, progress_bar};
-use super::backup_files::{FileCopier, Gaps, Stop};
-use super::backup_source::Source;
+use super::archive::{self, FileHead, Head, Totals, Writer, progress_bar};
 use super::folder::{OUTPUTS_LOST, OpenFolder};
 use super::remote::Remote;
 use crate::base::words::{counted, size};
-use crate::cli::CliError;
 use crate::cli::cluster_args::ClusterArgs;
 use crate::cli::output_file::{Destination, OutputFile, publish, unwritten};
-use crate::cli::scratch_file;
 use crate::cli::terminal::Terminal;
-use crate::node::cluster::messages::OpenImage;
-use crate::protocol::replicated_log::{self as log, ImageReader};
+use crate::cli::{CliError, scratch_file};
+use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, OpenImage};
+use crate::protocol::replicated_log::{self as log, ImageReader, QueryOutcome, StateMachine};
 use crate::runtime::stop_signals::on_stop_signal;
-use crate::service::ring::catalog::{self, Catalog};
+use crate::runtime::transport::Security;
+use crate::service::ring::catalog::{self, Answer, Catalog, Description, Labels, Query};
+use crate::service::ring::name::FileName;
+use bytes::Bytes;
+use indicatif::ProgressBar;
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::{self, Seek};
 use std::path::PathBuf;
-use std::time::{Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Advice for a backup whose files were changed before it could read them.
 const NOT_HELD: &str = "The files in this backup are not of one moment. The nodes keep changed files for a backup only \
@@ -148,4 +158,275 @@ fn write(mut source: Source, file: &File, json: bool) -> Result<(Totals, Gaps), 
     let bar = progress_bar("checking", file.metadata()?.len(), json);
     archive::verify(file, |position| bar.set_position(position))?;
     Ok((totals, gaps))
+}
+
+/// How often a file is read before it counts as missing.
+const TRIES_MAX: usize = 4;
+const DELETED: &str = "it was deleted or renamed before the backup could read it";
+const NO_RING: &str = "this node has no ring: back up through one that has";
+
+/// Why no backup was written.
+enum Stop {
+    Disk(io::Error),
+    Cluster(CliError),
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Self {
+        Stop::Disk(error)
+    }
+}
+
+impl From<CliError> for Stop {
+    fn from(error: CliError) -> Self {
+        Stop::Cluster(error)
+    }
+}
+
+/// The files of the moment that a backup lacks.
+#[derive(Default)]
+struct Gaps {
+    /// Each name with the reason.
+    missing: Vec<(String, String)>,
+    /// The backup has a later content of these, without labels.
+    newer: Vec<String>,
+    /// Whether a content was gone, and not just unreadable.
+    has_lost_race: bool,
+}
+
+/// Why a content was not copied.
+enum Unread {
+    /// The file was replaced or deleted.
+    Gone,
+    Failed(String),
+}
+
+/// Copies the files that a catalog lists into the backup.
+struct FileCopier<'a> {
+    source: &'a mut Source,
+    writer: &'a mut Writer,
+    bar: &'a ProgressBar,
+    totals: Totals,
+    gaps: Gaps,
+}
+
+/// Calls `visit` for each file, in the order of the names.
+fn each_file(
+    catalog: &dyn StateMachine,
+    mut visit: impl FnMut(&FileName, &catalog::File) -> Result<(), Stop>,
+) -> Result<(), Stop> {
+    let mut after = Some(Vec::new());
+    while let Some(last) = after {
+        let page = match catalog.query(0, &catalog::encoded(&Query::Files(last))) {
+            QueryOutcome::Now(reply) if let Answer::Files(page) = catalog::answer(&reply) => page,
+            _ => {
+                return Err(
+                    CliError::failed("the list of files cannot be read: use the same version as the node").into()
+                );
+            }
+        };
+        page.rows.iter().try_for_each(|(name, file)| visit(name, file))?;
+        after = page.rows.last().filter(|_| page.has_more).map(|(name, _)| name.as_str().into());
+    }
+    Ok(())
+}
+
+impl<'a> FileCopier<'a> {
+    fn new(source: &'a mut Source, writer: &'a mut Writer, bar: &'a ProgressBar) -> Self {
+        FileCopier { source, writer, bar, totals: Totals::default(), gaps: Gaps::default() }
+    }
+
+    /// Copies all files of `catalog`. The totals lack the state.
+    fn copy_all(mut self, catalog: &dyn StateMachine) -> Result<(Totals, Gaps), Stop> {
+        // After a lost log, versions can be above the index of the state.
+        let mut newest = 0;
+        each_file(catalog, |_, file| {
+            newest = newest.max(file.content.version);
+            self.bar.inc_length(file.content.size);
+            Ok(())
+        })?;
+        self.source.hold_through(newest);
+        each_file(catalog, |name, file| self.copy(name.as_str(), file))?;
+        let (files_missing, files_newer) = (self.gaps.missing.len() as u64, self.gaps.newer.len() as u64);
+        Ok((Totals { files_missing, files_newer, ..self.totals }, self.gaps))
+    }
+
+    fn copy(&mut self, name: &str, file: &catalog::File) -> Result<(), Stop> {
+        let Description { size, root, labels, .. } = file.content.description();
+        let head = FileHead { name: name.into(), size, root, copies: file.copies().into(), labels };
+        let by_extent = |offset: u64| {
+            let (start, extent) = file.extent_at(offset)?;
+            let push = (extent.push.incarnation, extent.push.number);
+            Some(FileRequest::ReadExtent { name: name.into(), push, offset: offset - start })
+        };
+        let (mut outcome, mut has_extents) = (Err(Unread::Gone), true);
+        for _ in 0..TRIES_MAX {
+            outcome = if has_extents { self.write(&head, by_extent)? } else { self.write_present(&head)? };
+            match outcome {
+                Ok(()) => return Ok(()),
+                Err(Unread::Gone) => has_extents = false,
+                Err(Unread::Failed(_)) => {}
+            }
+        }
+        self.gaps.has_lost_race |= matches!(outcome, Err(Unread::Gone));
+        let why = if let Err(Unread::Failed(why)) = outcome { why } else { DELETED.into() };
+        self.gaps.missing.push((head.name, why));
+        Ok(())
+    }
+
+    /// Copies what the name has now. That is the `wanted` content, unless the file was replaced.
+    fn write_present(&mut self, wanted: &FileHead) -> Result<Result<(), Unread>, Stop> {
+        let name = &wanted.name;
+        let by_name = |offset: u64| Some(FileRequest::Read { name: name.clone(), offset });
+        let head = match self.source.ask(FileRequest::Describe { name: name.clone() })? {
+            FileAnswer::File { root, .. } if root == wanted.root => return self.write(wanted, by_name),
+            FileAnswer::File { size, root, copies } => {
+                FileHead { name: name.clone(), size, root, copies, labels: Labels::default() }
+            }
+            other => return Ok(Err(unread(other))),
+        };
+        let outcome = self.write(&head, by_name)?;
+        if outcome.is_ok() {
+            self.gaps.has_lost_race = true;
+            self.gaps.newer.push(head.name);
+        }
+        Ok(outcome)
+    }
+
+    /// Appends a file, if the answers to the requests for its offsets have its hash.
+    fn write(
+        &mut self,
+        head: &FileHead,
+        request: impl Fn(u64) -> Option<FileRequest>,
+    ) -> Result<Result<(), Unread>, Stop> {
+        let (position, mut hash, mut problem) = (self.writer.file(head)?, blake3::Hasher::new(), Unread::Gone);
+        while let Some(request) = request(hash.count()).filter(|_| hash.count() < head.size) {
+            match self.source.ask(request)? {
+                FileAnswer::Range(bytes) if !bytes.is_empty() => {
+                    hash.update(&bytes);
+                    self.writer.data(&bytes)?;
+                    self.bar.inc(bytes.len() as u64);
+                }
+                other => {
+                    problem = unread(other);
+                    break;
+                }
+            }
+        }
+        if hash.finalize().to_hex().as_str() != head.root {
+            self.bar.dec(hash.count());
+            self.writer.drop_from(position)?;
+            return Ok(Err(problem));
+        }
+        self.totals.files += 1;
+        self.totals.file_bytes += head.size;
+        Ok(Ok(()))
+    }
+}
+
+fn unread(answer: FileAnswer) -> Unread {
+    match answer {
+        FileAnswer::Unreadable(why) => Unread::Failed(why),
+        FileAnswer::NoRing => Unread::Failed(NO_RING.into()),
+        _ => Unread::Gone,
+    }
+}
+
+/// The pause between two repetitions of the hold, which lasts five minutes.
+const RENEW_AFTER: Duration = Duration::from_secs(30);
+/// How long the backup looks for a node that answers, and the pause between two attempts.
+const SEARCH_MAX: Duration = Duration::from_secs(60);
+const SEARCH_PAUSE: Duration = Duration::from_millis(500);
+
+/// The cluster as a backup reads it. Renews the hold, and changes to another node if one fails. Dropping the value
+/// releases the hold.
+struct Source {
+    remote: Remote,
+    nodes: (Vec<String>, Security),
+    hold: Option<Hold>,
+}
+
+/// Keeps the nodes from deleting the contents up to a version.
+struct Hold {
+    backup: u64,
+    through: u64,
+    renewed_at: Option<Instant>,
+}
+
+impl Source {
+    /// With `is_live`, other clients may change the files.
+    fn new(remote: Remote, nodes: (Vec<String>, Security), is_live: bool) -> Self {
+        // Two backups with one number would only end each other's hold early, and then report what they lack.
+        let backup = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64 ^ u64::from(std::process::id()) << 40;
+        let hold = is_live.then_some(Hold { backup, through: u64::MAX, renewed_at: None });
+        Source { remote, nodes, hold }
+    }
+
+    /// Copies the state of this moment in the node. From before that moment on, no content is deleted.
+    fn open_image(&mut self) -> Result<OpenImage, CliError> {
+        // A ring of the first format refuses the list. Its files are not in the catalog yet.
+        if let FileAnswer::NoRing = self.remote.files(FileRequest::List { after: Vec::new() })? {
+            self.hold = None;
+        }
+        self.renew();
+        self.remote.ask(&ClusterRequest::OpenImage)
+    }
+
+    /// Returns the next bytes of an image, which only its node has. They are empty behind its end.
+    fn read_image(&mut self, number: u64) -> Result<Bytes, CliError> {
+        self.renew();
+        self.remote.ask(&ClusterRequest::ReadImage(number))
+    }
+
+    /// Lets the nodes delete the contents above this version again.
+    fn hold_through(&mut self, version: u64) {
+        if let Some(hold) = &mut self.hold {
+            (hold.through, hold.renewed_at) = (version, None);
+        }
+        self.renew();
+    }
+
+    /// A refused hold does not stop the backup, because the hash of each file shows a changed content.
+    fn renew(&mut self) {
+        if let Some(hold) = self.hold.as_mut().filter(|it| it.renewed_at.is_none_or(|at| at.elapsed() >= RENEW_AFTER)) {
+            hold.renewed_at = Some(Instant::now());
+            let _ = self.remote.files(FileRequest::Hold { backup: hold.backup, through: Some(hold.through) });
+        }
+    }
+
+    /// Asks about a file, at another node if this one fails.
+    fn ask(&mut self, request: FileRequest) -> Result<FileAnswer, CliError> {
+        let (request, mut until) = (ClusterRequest::Files(request), None);
+        loop {
+            self.renew();
+            let answer = match self.remote.ask(&request) {
+                // A node that was removed or cut off says this of each file.
+                Ok(answer @ FileAnswer::Unreadable(_)) => self.remote.confirmed_members().map(|_| answer),
+                answer => answer,
+            };
+            if answer.is_ok() || Instant::now() >= *until.get_or_insert_with(|| Instant::now() + SEARCH_MAX) {
+                return answer;
+            }
+            self.reconnect();
+        }
+    }
+
+    fn reconnect(&mut self) {
+        std::thread::sleep(SEARCH_PAUSE);
+        // A node can list the members although its ring fails, so another one comes first.
+        self.nodes.0.rotate_left(1);
+        if let Ok((remote, _)) = Remote::connect(&self.nodes, true) {
+            self.remote = remote;
+            self.hold.iter_mut().for_each(|hold| hold.renewed_at = None);
+        }
+    }
+}
+
+impl Drop for Source {
+    fn drop(&mut self) {
+        if let Some(Hold { backup, .. }) = self.hold {
+            // Otherwise the hold ends by its time.
+            let _ = self.remote.files(FileRequest::Hold { backup, through: None });
+        }
+    }
 }

@@ -1,6 +1,5 @@
-//! The commands `members`, `add` and `remove`.
+//! The commands that act on the members of a running cluster: `members`, `add`, `remove`, `lead` and `compact`.
 
-use super::copies::{STUCK_AFTER, await_copies, own_copies};
 use super::remote::Remote;
 use crate::base::words::{self, counted};
 use crate::cli::CliError;
@@ -8,9 +7,10 @@ use crate::cli::cluster_args::{ClusterArgs, each_node};
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
 use crate::node::ClusterMember;
-use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest};
+use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, OwnCopies};
 use crate::node::cluster::{Removal, named};
 use crate::protocol::replicated_log::VOTERS_MAX;
+use crate::runtime::transport::Security;
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::io::IsTerminal;
@@ -292,4 +292,161 @@ pub(super) fn remove(args: &RemoveArgs, json: bool, terminal: &Terminal) -> Resu
     let text = format!("{} is removed. Its machine can be switched off.", member.name);
     terminal.report(json, &json!({ "removed": member.name, "id": member.id.to_string() }), &text);
     Ok(())
+}
+
+/// Time after which a repair or a rebalance counts as stuck, if nothing moves.
+const STUCK_AFTER: Duration = Duration::from_secs(15);
+
+/// Waits while the ring repairs missing copies. `pause` gets the reason for each further look. Returns the
+/// number of parts that are left with too few copies, through no fault of the member.
+fn await_copies(
+    remote: &mut Remote,
+    member: &ClusterMember,
+    pause: impl Fn(&str) -> Result<(), CliError>,
+) -> Result<u64, CliError> {
+    let (began, mut progress) = (Instant::now(), (None, Instant::now()));
+    loop {
+        // The overview counts no file that `ring undo` can restore, but the member does.
+        let own = own_copies(remote, member, began.elapsed())?;
+        let overview = match remote.overview() {
+            Err(refusal) if refusal.status == 1 => {
+                pause(&refusal.message)?;
+                continue;
+            }
+            overview => overview?,
+        };
+        let Some((files, nodes)) = overview.and_then(|it| Some((it.files?, it.nodes))) else {
+            if own.has_all {
+                return Ok(0);
+            }
+            pause(&format!("{} is repairing its files", member.name))?;
+            continue;
+        };
+        let node = nodes.iter().find(|it| it.name == member.name && it.answered);
+        let Some((counts, node)) = files.counts.zip(node) else {
+            pause("counting the copies of the files")?;
+            continue;
+        };
+        if counts.short_parts == 0 && node.repair.is_none() && own.has_all {
+            return Ok(0);
+        }
+        let present = Some((counts.short_parts, files.repair.map(|it| it.done), own.fetched_bytes));
+        if present != progress.0 {
+            progress = (present, Instant::now());
+        }
+        // Only a count from after the wait shows that nothing has moved.
+        if progress.1.elapsed() >= STUCK_AFTER + Duration::from_millis(counts.age_ms) {
+            if own.has_all {
+                return Ok(counts.short_parts);
+            }
+            let advice = "Stop no node, see `nodewright status`, and repeat the command";
+            let message = format!("the repair stalls, and {} may still lack parts of files. {advice}", member.name);
+            return Err(CliError { status: 3, message });
+        }
+        pause(&match counts.short_parts {
+            0 => format!("{} is checking and repairing its copies", member.name),
+            short => format!("repairing files; copies of {} are missing", counted(short, "part")),
+        })?;
+    }
+}
+
+/// Asks the member how far it is with its copies. See [`ClusterRequest::HasCopies`].
+fn own_copies(remote: &mut Remote, member: &ClusterMember, age: Duration) -> Result<OwnCopies, CliError> {
+    remote.ask(&ClusterRequest::HasCopies(member.id, age))
+}
+
+/// Time for the new leader to take over. Short, because writes wait during each attempt.
+const LEAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Make a voter the leader of the log, for example before work on the leader's machine
+#[derive(clap::Args)]
+#[command(after_help = "Example:\n  nodewright cluster lead beta --at 10.0.0.1:7400 --secret-file cluster.secret")]
+pub(super) struct LeadArgs {
+    /// Name, address or id of the voter
+    node: String,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Replace each member's log with one snapshot, which frees the disk space of deleted data now
+#[derive(clap::Args)]
+#[command(after_help = "\
+The members compact one after the other, and serve meanwhile. The command connects to each of them.
+It also drops the changes of documents up to the last deletion, so a watch that lags gets `gone`.
+
+Example:
+  nodewright cluster compact --at 10.0.0.1:7400 --secret-file cluster.secret")]
+pub(super) struct CompactArgs {
+    /// Name, address or id of the only member that compacts
+    node: Option<String>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+fn not_done(why: impl std::fmt::Display) -> CliError {
+    CliError::failed(format!("{why} (nothing was done)"))
+}
+
+pub(super) fn lead(args: &LeadArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+    let (remote, members) = Remote::connect(&args.cluster.locate()?, true)?;
+    let member = named(&members, &args.node).map_err(not_done)?;
+    if !member.votes || !member.is_up {
+        let lacks = if member.votes { "is down" } else { "has no vote" };
+        return Err(not_done(format!("{} {lacks}: choose a voter that is up", member.name)));
+    }
+    terminal.progress(&format!("moving the leader to {}", member.name));
+    remote.within(LEAD_TIMEOUT).ask::<()>(&ClusterRequest::Lead(member.id)).map_err(|error| match error.status {
+        3 => {
+            let advice = "It may lag or have a full disk: see `nodewright status`, and repeat the command";
+            CliError {
+                status: 3,
+                message: format!("{} has not taken over in time (outcome unknown). {advice}", member.name),
+            }
+        }
+        _ => error,
+    })?;
+    terminal.progress_done();
+    terminal.report(json, &json!({ "leader": member.name }), &format!("{} leads.", member.name));
+    Ok(())
+}
+
+pub(super) fn compact(args: &CompactArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+    let nodes = args.cluster.locate()?;
+    // A node that is cut off takes all others for down. But full disks can leave no majority, and need this command.
+    let (mut asked, mut members) = Remote::connect(&nodes, true).or_else(|refusal| match refusal.status {
+        1 => Remote::connect(&nodes, false),
+        _ => Err(refusal),
+    })?;
+    members.retain(|member| member.has_log);
+    if let Some(node) = &args.node {
+        members = vec![named(&members, node).map_err(not_done)?.clone()];
+    }
+    let (mut rows, mut lines, mut status) = (Vec::new(), Vec::new(), 0);
+    for member in &members {
+        terminal.progress(&format!("compacting {}", member.name));
+        let outcome = match member.name == asked.name() {
+            true => asked.compact(),
+            false => connect(member, &nodes.1).and_then(|mut remote| remote.compact()),
+        };
+        let problem = outcome.as_ref().err().map(|error| &error.message);
+        rows.push(json!({ "name": member.name, "index": outcome.as_ref().ok(), "problem": problem }));
+        lines.push(match &outcome {
+            Ok(index) => format!("{} is compacted up to index {index}.", member.name),
+            Err(error) => format!("{} may not be compacted: {}", member.name, error.message),
+        });
+        status = status.max(outcome.err().map_or(0, |error| if error.status == 3 { 3 } else { 1 }));
+    }
+    terminal.progress_done();
+    terminal.report(json, &json!({ "members": rows }), &lines.join("\n"));
+    if status == 0 { Ok(()) } else { Err(CliError { status, message: String::new() }) }
+}
+
+fn connect(member: &ClusterMember, security: &Security) -> Result<Remote, CliError> {
+    let address = member.address.clone().filter(|_| member.is_up).ok_or_else(|| CliError::failed("it is down"))?;
+    let (remote, _) = Remote::connect(&(vec![address.clone()], security.clone()), false)?;
+    // Behind a forwarded port, the member's address may mean another node here.
+    match remote.name() == member.name {
+        true => Ok(remote),
+        false => Err(CliError::failed(format!("{} answers at {address}: name the member with --at", remote.name()))),
+    }
 }

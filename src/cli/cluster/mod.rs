@@ -1,19 +1,21 @@
 //! `nodewright cluster`: members, keys, backups and recovery, for every kind of node with a replicated log.
+//!
+//! | file | content |
+//! |---|---|
+//! | `remote` `folder` | reach a running node; open the directory of a stopped one in this process |
+//! | `members` `keys` | members, add, remove, lead, compact; access keys |
+//! | `backup` `restore` `archive` | write and read a backup; its file format |
+//! | `recover` `unfence` | a new cluster from one directory; lets a fenced node serve again |
 
 mod archive;
 mod backup;
-mod backup_files;
-mod backup_source;
-mod copies;
 mod folder;
 mod keys;
 mod members;
-mod old_members;
 mod recover;
 mod remote;
 mod restore;
 mod unfence;
-mod upkeep;
 
 #[cfg(feature = "s3")]
 pub(super) use keys::add_own_key;
@@ -48,8 +50,8 @@ enum ClusterCommand {
     Members(members::ListArgs),
     Add(members::AddArgs),
     Remove(members::RemoveArgs),
-    Lead(upkeep::LeadArgs),
-    Compact(upkeep::CompactArgs),
+    Lead(members::LeadArgs),
+    Compact(members::CompactArgs),
     Keys(keys::Args),
     Backup(backup::Args),
     Restore(restore::Args),
@@ -77,8 +79,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         ClusterCommand::Members(args) => members::list(args, json, terminal),
         ClusterCommand::Add(args) => members::add(args, json, terminal),
         ClusterCommand::Remove(args) => members::remove(args, json, terminal),
-        ClusterCommand::Lead(args) => upkeep::lead(args, json, terminal),
-        ClusterCommand::Compact(args) => upkeep::compact(args, json, terminal),
+        ClusterCommand::Lead(args) => members::lead(args, json, terminal),
+        ClusterCommand::Compact(args) => members::compact(args, json, terminal),
         ClusterCommand::Keys(args) => keys::run(args, json, terminal),
         ClusterCommand::Backup(args) => backup::run(args, json, terminal),
         ClusterCommand::Restore(args) => restore::run(args, json, terminal),

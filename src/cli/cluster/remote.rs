@@ -93,7 +93,7 @@ impl Remote {
     /// Returns the node's types of actors that keep their states in a database, each with the rest of its pause.
     pub(super) fn actors_in_databases(&mut self) -> Result<Vec<(String, Duration)>, CliError> {
         let stats = self.0.own_stats().map_err(failed)?;
-        let names = crate::cli::node_stats::actor_types(&stats).filter(|it| it.1).map(|(name, _)| name);
+        let names = crate::cli::cluster_args::actor_types(&stats).filter(|it| it.1).map(|(name, _)| name);
         Ok(names.map(|name| (name.into(), self.pause_of(name).unwrap_or_default())).collect())
     }
 

@@ -14,8 +14,7 @@
 //! at which the collections were listed, so the file shows exactly the state at that index.
 
 use super::read::has_duplicates;
-use super::routes::of;
-use super::target::{StoreArgs, StoreTarget};
+use super::target::{StoreArgs, StoreTarget, collection_path};
 use super::transfer::{HeldLines, LineOutput, document_text, progress};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
@@ -109,7 +108,7 @@ impl Backup<'_, '_> {
         let first = json!({ "limit": PAGE });
         let (mut query, mut last) = (first.clone(), Value::Null);
         loop {
-            let request = HttpClientRequest::new("POST", of(name, "/find")).json(&query).idempotent();
+            let request = HttpClientRequest::new("POST", collection_path(name, "/find")).json(&query).idempotent();
             let page = match self.target.client.call(request).and_then(|reply| reply.page("documents")) {
                 Ok(page) => page,
                 // The recorded changes will show that the collection was dropped.

@@ -5,9 +5,12 @@
 //!
 //! - a filter that excludes by a field or a type that no document has, and so takes all documents;
 //! - a patch with a date in another form than the field's, which later filters would compare wrongly.
+//!
+//! The store itself refuses a path that misses a field such as `PM2.5`, and a filter with a date in another form than
+//! the stored ones. [`check_filter`] and [`check_paths`] ask for that check where the command's real request would not
+//! trigger it.
 
 use super::idempotency::IdempotencyArgs;
-use super::spelling::check_filter;
 use super::target::StoreTarget;
 use crate::base::error::Effect;
 use crate::cli::CliError;
@@ -15,7 +18,7 @@ use crate::service::documents::http::Problem;
 use crate::service::documents::http::client::HttpClient;
 use crate::service::documents::query::date_forms::may_mean_date;
 use crate::service::documents::query::patch::is_patch_operator;
-use crate::service::documents::query::{Filter, ID, Path};
+use crate::service::documents::query::{Filter, ID, Patch, Path, TERMS_MAX};
 use serde_json::{Map, Value, json};
 
 /// Maximum number of dates in a patch that are checked.
@@ -117,4 +120,26 @@ fn collect_dates(path: &str, value: &Value, dates: &mut Vec<Map<String, Value>>)
         }
         _ => {}
     }
+}
+
+/// Checks a filter without running it.
+pub(super) fn check_filter(client: &mut HttpClient, collection: &str, filter: &Value) -> Result<(), Problem> {
+    // No document has the empty id, so the count itself reads none.
+    client.count(collection, &json!({ "$and": [filter, { ID: "" }] })).map(drop)
+}
+
+/// Checks the paths of a patch for a dry run. They are sent together with those of the filter, because a request that
+/// names both spellings of a field passes.
+pub(super) fn check_paths(
+    client: &mut HttpClient,
+    collection: &str,
+    filter: &Filter,
+    patch: &Patch,
+) -> Result<(), Problem> {
+    let paths = [patch.full_paths(), filter.full_paths()].concat();
+    if paths.iter().all(|path| path.names().count() == 1) {
+        return Ok(());
+    }
+    let tests = paths.iter().take(TERMS_MAX - 1).map(|path| (path.to_string(), Value::Null));
+    check_filter(client, collection, &Map::from_iter(tests).into())
 }

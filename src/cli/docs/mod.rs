@@ -2,54 +2,37 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `target` | finds the store: by address, by a cluster directory, or by opening it in this process |
-//! | `write` `read` | commands that write and read documents |
+//! | `target` | finds the store by address or directory, or opens it in this process; reads all pages of a query |
+//! | `read` `write` | commands that read and write documents |
+//! | `write_many` | writes by filter, atomically or in batches, and their dry run |
+//! | `field_check` | compares a request with the stored fields before it is sent |
+//! | `idempotency` `lists` | the options that repeat a write; options with several values |
 //! | `import` `export` | read and write files of JSON or CSV |
-//! | `format` `export_table` | the formats of files; writes CSV, and reads it back to name what differs |
-//! | `differences` | compares two versions of a document |
-//! | `spelling` | asks the store whether a path misses a field such as `PM2.5`, or a date has another form |
-//! | `field_check` | compares a write with the stored fields before it is sent |
-//! | `dry_run` | shows what a write by filter would do |
-//! | `pages` `lists` | reads all pages of a query; options with several values |
-//! | `transfer` | what the commands for whole files share |
-//! | `backup` `restore` | copies a whole store to a file and back |
-//! | `write_first` `write_many` | writes by filter: the first document; all documents, atomically or in batches |
-//! | `idempotency` | the options that repeat a write |
-//! | `aggregate` | distinct values and groups of documents |
-//! | `batch` | writes that take effect together |
+//! | `backup` `restore` | copy a whole store to a file and back |
+//! | `transfer` `differences` | what these four share; compares two versions of a document |
 //! | `group` | status, members, outcome |
 //! | `serve` `up` | runs one member; runs a cluster of processes |
 //!
 //! All subcommands use the REST API, even for a store that is opened in this process, so there is only one code path.
 
-mod aggregate;
 mod backup;
-mod batch;
 mod differences;
-mod dry_run;
 mod export;
-mod export_table;
 mod field_check;
-mod format;
 mod group;
 mod idempotency;
 #[cfg(not(feature = "lab"))]
 mod import;
 #[cfg(feature = "lab")]
 pub mod import;
-mod inserts;
 mod lists;
-mod pages;
 mod read;
 mod restore;
-mod routes;
 mod serve;
-mod spelling;
 mod target;
 mod transfer;
 pub mod up;
 mod write;
-mod write_first;
 mod write_many;
 
 use super::terminal::Terminal;
@@ -92,13 +75,13 @@ enum DocsCommand {
     Get(read::GetArgs),
     Find(read::FindArgs),
     Count(read::CountArgs),
-    Distinct(aggregate::DistinctArgs),
-    Group(aggregate::GroupArgs),
+    Distinct(read::DistinctArgs),
+    Group(read::GroupArgs),
     Explain(read::ExplainArgs),
     Patch(write::PatchArgs),
     Delete(write::DeleteArgs),
-    FindAndUpdate(write_first::UpdateFirstArgs),
-    FindAndDelete(write_first::FirstArgs),
+    FindAndUpdate(write::UpdateFirstArgs),
+    FindAndDelete(write::FirstArgs),
     Watch(read::WatchArgs),
     Import(import::ImportArgs),
     Export(export::ExportArgs),
@@ -136,13 +119,13 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
         DocsCommand::Get(args) => read::get(&args, terminal),
         DocsCommand::Find(args) => read::find(&args, terminal),
         DocsCommand::Count(args) => read::count(&args, terminal),
-        DocsCommand::Distinct(args) => aggregate::distinct(&args, terminal),
-        DocsCommand::Group(args) => aggregate::group(&args, terminal),
+        DocsCommand::Distinct(args) => read::distinct(&args, terminal),
+        DocsCommand::Group(args) => read::group(&args, terminal),
         DocsCommand::Explain(args) => read::explain(&args, terminal),
         DocsCommand::Patch(args) => write::patch(&args, terminal),
         DocsCommand::Delete(args) => write::delete(&args, terminal),
-        DocsCommand::FindAndUpdate(args) => write_first::update(&args, terminal),
-        DocsCommand::FindAndDelete(args) => write_first::delete(&args, terminal),
+        DocsCommand::FindAndUpdate(args) => write::update_first(&args, terminal),
+        DocsCommand::FindAndDelete(args) => write::delete_first(&args, terminal),
         DocsCommand::Watch(args) => read::watch(&args, terminal),
         DocsCommand::Import(args) => import::import(&args, terminal),
         DocsCommand::Export(args) => export::export(&args, terminal),
@@ -226,7 +209,7 @@ fn read_json(what: &str, argument: &str, terminal: &Terminal) -> Result<Value, C
     // The report of this conversion would count the operator `$regex` as a type that was kept.
     let plain = import::Conversions::default().convert(&text);
     if plain != text {
-        terminal.note(&format!("{what} is read as {}", differences::shortened(&plain, dry_run::EXAMPLE_BYTES)));
+        terminal.note(&format!("{what} is read as {}", differences::shortened(&plain, write_many::EXAMPLE_BYTES)));
     }
     json::parse(&plain)
         .map_err(|error| CliError::usage(format!("{what} is not valid JSON: {error} (nothing was done)")))

@@ -1,13 +1,14 @@
 //! Restores a backup into a store. See [`super::backup`] for the file format.
 //!
+//! The whole file is verified first. The store runs during the restore, so documents are only inserted: none replaces
+//! what another client has stored meanwhile.
+//!
 //! Version 1 of the format lists the collections in its first line, as they were when the backup began.
 
 use super::backup::{VERSION, documents};
 use super::failed_after_part;
-use super::inserts::{Inserts, id_of};
-use super::routes::of;
-use super::target::{StoreArgs, StoreTarget};
-use super::transfer::progress;
+use super::target::{StoreArgs, StoreTarget, collection_path};
+use super::transfer::{ImportBatch, progress};
 use crate::base::error::Effect;
 use crate::base::text::Decoder;
 use crate::cli::CliError;
@@ -15,11 +16,12 @@ use crate::cli::input_file::InputFile;
 use crate::cli::new_group::LOST_ENTRIES_MAX;
 use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
-use crate::service::documents::DOCUMENT_BYTES_MAX;
 use crate::service::documents::compact::{JsonFault, compact, outline};
-use crate::service::documents::http::client::{HttpClientRequest, segment};
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::{HttpClient, HttpClientRequest, segment};
+use crate::service::documents::{DOCUMENT_BYTES_MAX, Document};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
 
@@ -297,7 +299,7 @@ impl<'a> Restoring<'a, '_> {
     }
 
     fn create(&mut self, name: &'a str, options: &Value) -> Result<(), CliError> {
-        let reply = self.target.client.call(HttpClientRequest::new("PUT", of(name, "")).json(options));
+        let reply = self.target.client.call(HttpClientRequest::new("PUT", collection_path(name, "")).json(options));
         let reply = reply.and_then(|reply| reply.value());
         // If the outcome is unknown, the collection may exist.
         let created = match &reply {
@@ -340,7 +342,7 @@ impl<'a> Restoring<'a, '_> {
                     Err(problem) => problem.code != "no_collection",
                 }
             });
-        left.retain(|name| client.call(HttpClientRequest::new("DELETE", of(name, ""))).is_err());
+        left.retain(|name| client.call(HttpClientRequest::new("DELETE", collection_path(name, ""))).is_err());
         let outcome = if !shared.is_empty() {
             format!(
                 "the restore is not complete, and another client may have written to {}: save what you need, remove {} by \
@@ -362,7 +364,8 @@ impl<'a> Restoring<'a, '_> {
 
 /// Returns the route of an index, and the request that creates it.
 fn index_request(collection: &str, spec: &Value) -> (String, HttpClientRequest) {
-    let route: String = of(collection, &format!("/indexes/{}", segment(spec["name"].as_str().unwrap_or_default())));
+    let route: String =
+        collection_path(collection, &format!("/indexes/{}", segment(spec["name"].as_str().unwrap_or_default())));
     let body: Value = json!({ "fields": spec["fields"], "unique": spec["unique"], "sparse": spec["sparse"] });
     (route.clone(), HttpClientRequest::new("PUT", route).json(&body))
 }
@@ -392,6 +395,123 @@ impl<R: BufRead> Lines<R> {
             Ok(length) if length as u64 == LINE_BYTES_MAX => Err(format!("longer than {LINE_BYTES_MAX} bytes")),
             Ok(_) => Ok(Some(&self.line)),
             Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+/// Maximum number of writes per batch.
+const BATCH: usize = 500;
+/// So many of the taken ids are named.
+const NAMED_MAX: usize = 10;
+
+struct Inserts<'a> {
+    batch: ImportBatch,
+    /// The collections and documents in `batch`.
+    pending: Vec<(&'a str, String)>,
+    /// The log indexes of the stored batches, which are the revisions of their documents.
+    revisions: BTreeSet<u64>,
+    /// The number of documents whose ids another client has taken, and the first names.
+    taken: (u64, Vec<String>),
+    /// The routes of the indexes that exist before their documents.
+    early_indexes: Vec<String>,
+}
+
+fn id_of(document: &str) -> Option<String> {
+    Document::from_compact(document.as_bytes()).ok()?.id()
+}
+
+impl<'a> Inserts<'a> {
+    fn new() -> Self {
+        Inserts {
+            batch: ImportBatch::new(BATCH),
+            pending: Vec::new(),
+            revisions: BTreeSet::new(),
+            taken: Default::default(),
+            early_indexes: Vec::new(),
+        }
+    }
+
+    /// Allows the index at `route` to be dropped if it keeps a document out.
+    fn may_drop(&mut self, route: String) {
+        self.early_indexes.push(route);
+    }
+
+    /// Adds a document, and sends the earlier ones if their batch is full.
+    fn add(&mut self, collection: &'a str, document: &str, client: &mut HttpClient) -> Result<(), Problem> {
+        if !self.batch.has_room(document) {
+            self.send(client)?;
+        }
+        self.batch.add("insert", collection, "document", document);
+        self.pending.push((collection, document.into()));
+        Ok(())
+    }
+
+    fn send(&mut self, client: &mut HttpClient) -> Result<(), Problem> {
+        let mut pending = std::mem::take(&mut self.pending);
+        loop {
+            let problem = match self.batch.send(client) {
+                Ok(index) => {
+                    self.revisions.extend(index);
+                    return Ok(());
+                }
+                Err(problem) => problem,
+            };
+            // A problem names no position for the first write.
+            let at: usize = problem.write.unwrap_or(0);
+            match problem.code.as_str() {
+                "exists" if at < pending.len() => {
+                    let (collection, document) = pending.remove(at);
+                    let (count, named) = &mut self.taken;
+                    *count += 1;
+                    let id: Option<String> = id_of(&document).filter(|_| named.len() < NAMED_MAX);
+                    named.extend(id.map(|id| format!("{collection}/{id}")));
+                }
+                "unique" | "index_entries" | "work" if !self.early_indexes.is_empty() => {
+                    for route in std::mem::take(&mut self.early_indexes) {
+                        client.call(HttpClientRequest::new("DELETE", route))?;
+                    }
+                }
+                _ => return Err(problem),
+            }
+            pending
+                .iter()
+                .for_each(|(collection, document)| self.batch.add("insert", collection, "document", document));
+        }
+    }
+
+    /// # Errors
+    /// Documents of the backup were left out.
+    fn check_taken(&self) -> Result<(), CliError> {
+        let (count @ 1.., named) = &self.taken else { return Ok(()) };
+        let why = format!(
+            "another client has stored {count} of the backup's ids during the restore, first {}",
+            named.join(", ")
+        );
+        let part = "its documents stay, and all others are restored. For the backup's versions, stop the writers and restore again";
+        Err(failed_after_part(CliError::failed(why), part))
+    }
+
+    /// Returns whether each document of a collection is proven to be as this restore has stored it, and each index is
+    /// among the backup's `indexes`.
+    fn owns(&self, collection: &str, indexes: &Value, client: &mut HttpClient) -> Result<bool, Problem> {
+        let about = |client: &mut HttpClient| -> Result<Value, Problem> {
+            client.call(HttpClientRequest::new("GET", collection_path(collection, "")))?.value()
+        };
+        let (before, mut query) = (about(client)?, json!({ "limit": 1000, "projection": ["_id"] }));
+        loop {
+            let mut page: Value = client.find(collection, &query)?;
+            let is_own = |found: &Value| found["revision"].as_u64().is_some_and(|it| self.revisions.contains(&it));
+            if !page["documents"].as_array().is_some_and(|documents| documents.iter().all(is_own)) {
+                return Ok(false);
+            }
+            query["cursor"] = page["cursor"].take();
+            if query["cursor"].is_null() {
+                let after: Value = about(client)?;
+                let is_restored =
+                    |it: &Value| indexes.as_array().into_iter().flatten().any(|own| own["name"] == it["name"]);
+                let has_own_indexes: bool = after["indexes"].as_array().into_iter().flatten().all(is_restored);
+                return Ok(has_own_indexes && after["changed"] == before["changed"]);
+            }
         }
     }
 }

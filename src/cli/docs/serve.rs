@@ -1,8 +1,7 @@
 //! `nodewright docs serve`: runs one member of a group.
 
 use crate::cli::CliError;
-use crate::cli::http_limits::HttpLimitArgs;
-use crate::cli::origins::OriginArgs;
+use crate::cli::rest_args::{HttpLimitArgs, OriginArgs};
 use crate::cli::serving::{ReadyMessage, Server, ServerArgs, list, listens, no_documents};
 use crate::cli::terminal::Terminal;
 use crate::service::documents::api::{Documents, Http};

@@ -1,25 +1,26 @@
-//! Finds the store that a command uses.
+//! Finds the store that a command uses, or opens it in this process, and sends the requests that several commands
+//! share.
 
 use super::failed;
 use crate::base::error::Effect;
 use crate::cli::CliError;
 use crate::cli::new_group::new_group;
-use crate::cli::progress::styled_bar;
 use crate::cli::serving::folder_access::{ServerAccess, WebAccess, token_in};
 use crate::cli::serving::no_documents;
 use crate::cli::store_folder::{FolderClaim, Layout, await_cluster, check_addresses};
-use crate::cli::terminal::Terminal;
+use crate::cli::terminal::{Terminal, styled_bar};
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::values::duration;
 use crate::node::{Node, Running};
 use crate::protocol::replicated_log::{GroupFounded, GroupSource, LogLeader, LogLoading, NewGroup, ReplicaStatus};
-use crate::runtime::transport::PeerAddr;
-use crate::runtime::transport::private;
-use crate::service::documents::http::{HttpClient, Problem, client};
+use crate::runtime::transport::{PeerAddr, private};
+use crate::service::documents::http::Problem;
+use crate::service::documents::http::client::{self, HttpClient, HttpClientRequest, segment};
 use crate::web::BearerToken;
 use crate::web::tls::Endpoint;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -322,7 +323,7 @@ impl StoreTarget<'_> {
 
     /// Returns `None` while an index is being built, after a short pause. Then returns why the build was refused, if it was.
     pub(super) fn built(&mut self, collection: &str, name: &str) -> Result<Option<Result<(), String>>, CliError> {
-        let reply = self.client.call(client::HttpClientRequest::new("GET", super::routes::of(collection, "")));
+        let reply = self.client.call(client::HttpClientRequest::new("GET", collection_path(collection, "")));
         let stats = self.well(reply.and_then(|reply| reply.value()))?;
         let mut indexes = stats["indexes"].as_array().into_iter().flatten();
         let Some(state) = indexes.find(|index| index["spec"]["name"] == name).map(|index| &index["state"]) else {
@@ -379,6 +380,66 @@ impl Drop for StoreTarget<'_> {
         if let Some(running) = &self.embedded {
             running.stop();
         }
+    }
+}
+
+/// Returns the URL path of `collection`, followed by `rest`.
+pub(super) fn collection_path(collection: &str, rest: &str) -> String {
+    format!("/v1/collections/{}{rest}", segment(collection))
+}
+
+/// A query that may scan the whole collection. All its pages show one state.
+pub(super) struct Pages {
+    path: String,
+    /// `None` after the last page.
+    query: Option<Value>,
+    is_held: bool,
+    at: u64,
+}
+
+impl Pages {
+    pub(super) fn new(collection: &str, filter: &Value, fields: Option<&str>) -> Self {
+        let query = json!({ "filter": filter, "projection": fields, "limit": 1000, "max_examined": u64::MAX });
+        Pages {
+            path: format!("/v1/collections/{}/find", segment(collection)),
+            query: Some(query),
+            is_held: false,
+            at: 0,
+        }
+    }
+
+    /// Lets the node keep the state until the last page, however much is written.
+    pub(super) fn held(self) -> Self {
+        Pages { is_held: true, ..self }
+    }
+
+    /// Returns the id and the text of each document of the next page.
+    pub(super) fn next(&mut self, client: &mut HttpClient) -> Result<Option<Vec<(String, String)>>, Problem> {
+        let Some(query) = &mut self.query else { return Ok(None) };
+        let request = HttpClientRequest::new("POST", &self.path).json(query).idempotent();
+        let request = if self.is_held { request.header(crate::service::documents::http::HOLD, "yes") } else { request };
+        let mut reply = client.call(request.clone());
+        // After a broken connection the client has moved on, but only the first node holds the state.
+        for _ in 1..client.round() {
+            if reply.as_ref().is_err_and(|problem| problem.code == "cursor_expired") {
+                client.leave_node();
+                reply = client.call(request.clone());
+            }
+        }
+        let mut page = reply?.page("documents")?;
+        (query["cursor"], self.at) = (page["cursor"].clone(), page["at"].as_u64().unwrap_or(0));
+        self.query.take_if(|query| query["cursor"].is_null());
+        let text = |found: &mut Value, name| match found.get_mut(name) {
+            Some(Value::String(text)) => std::mem::take(text),
+            _ => String::new(),
+        };
+        let all = page.get_mut("documents").and_then(Value::as_array_mut).into_iter().flatten();
+        Ok(Some(all.map(|found| (text(found, "id"), text(found, "document"))).collect()))
+    }
+
+    /// Returns the index of the state that the pages show.
+    pub(super) fn at(&self) -> u64 {
+        self.at
     }
 }
 

@@ -3,7 +3,7 @@
 use super::target::{ClusterFile, ClusterNode};
 use crate::cli::CliError;
 use crate::cli::local_cluster::{LocalCluster, PagePort, refuse_node_variables};
-use crate::cli::origins::OriginArgs;
+use crate::cli::rest_args::OriginArgs;
 use crate::cli::store_folder::{Layout, START_TIMEOUT, check_stopped};
 use crate::cli::supervise::{ChildEvent, Restart};
 use crate::cli::terminal::Terminal;

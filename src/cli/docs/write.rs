@@ -1,21 +1,24 @@
-//! Commands that modify the store.
+//! Commands that modify the store: `create`, `drop`, `index`, `add`, `patch`, `delete`, `find-and-update`,
+//! `find-and-delete`.
 
 use super::field_check::FieldCheckArgs;
 use super::idempotency::{IdempotencyArgs, with_key_until};
 use super::import::Conversions;
 use super::lists::{List, joined};
-use super::routes::of;
-use super::target::{StoreArgs, StoreTarget, ensure_collection};
+use super::read::paths;
+use super::target::{StoreArgs, StoreTarget, collection_path, ensure_collection};
 use super::write_many::BatchArgs;
 use super::{compact_json, failed, failed_after_part, read_argument, read_json};
-use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
+use crate::cli::{CliError, UNREPORTED};
 use crate::protocol::replicated_log::NumberedKeys;
 use crate::service::documents::http::Problem;
 use crate::service::documents::http::client::{HttpClientRequest, HttpResponse, new_key, segment};
+use crate::service::documents::query::check_spelling;
+use crate::service::documents::query::lean::LeanValue;
+use crate::service::documents::query::path::split_list;
 use crate::service::documents::query::text::elements;
-use crate::service::documents::query::{check_spelling, path::split_list};
 use crate::service::documents::{Document, DocumentError};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -50,7 +53,7 @@ impl StoreTarget<'_> {
         Ok(())
     }
 
-    pub(super) fn show_result(&self, value: &Value, words: impl FnOnce(&Value) -> String) {
+    fn show_result(&self, value: &Value, words: impl FnOnce(&Value) -> String) {
         if self.json {
             self.terminal.json(value);
         } else {
@@ -87,7 +90,8 @@ pub(super) fn create(args: &CreateArgs, terminal: &Terminal) -> Result<(), CliEr
         Some(time) => json!({ "expire_after_ms": time.as_millis() as u64 }),
         None => json!({}),
     };
-    let reply = target.write(HttpClientRequest::new("PUT", of(&args.collection, "")).json(&options), &args.once)?;
+    let reply = target
+        .write(HttpClientRequest::new("PUT", collection_path(&args.collection, "")).json(&options), &args.once)?;
     if args.expire_after.is_some() && target.is_embedded() {
         terminal.note("documents grow older only while `nodewright docs serve` or a program runs this store");
     }
@@ -110,7 +114,7 @@ pub(super) struct DropArgs {
 
 pub(super) fn drop(args: &DropArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open(terminal)?;
-    let reply = target.write(HttpClientRequest::new("DELETE", of(&args.collection, "")), &args.once)?;
+    let reply = target.write(HttpClientRequest::new("DELETE", collection_path(&args.collection, "")), &args.once)?;
     target.show(&reply, |it| {
         format!("{} {}", args.collection, if it["changed"] == true { "dropped" } else { "does not exist" })
     })
@@ -160,7 +164,7 @@ fn indexed(text: &str) -> Result<String, String> {
 
 pub(super) fn index(args: &IndexArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open(terminal)?;
-    let path = of(&args.collection, &format!("/indexes/{}", segment(&args.index)));
+    let path = collection_path(&args.collection, &format!("/indexes/{}", segment(&args.index)));
     let request = if args.drop {
         HttpClientRequest::new("DELETE", path)
     } else {
@@ -232,8 +236,10 @@ pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), CliError> {
         let created = ensure_collection(&mut target.client, &args.collection);
         target.well(created)?;
     }
-    let reply =
-        target.write(HttpClientRequest::new("POST", of(&args.collection, "/documents")).body(body), &args.once)?;
+    let reply = target.write(
+        HttpClientRequest::new("POST", collection_path(&args.collection, "/documents")).body(body),
+        &args.once,
+    )?;
     conversions.lines().for_each(|line| terminal.note(&line));
     target.show(&reply, |it| match it["results"].as_array() {
         Some(results) => {
@@ -305,13 +311,14 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
             if let Some(run) = args.batches.dry_run(&args.collection, &body) {
                 return run.show(&mut target);
             }
-            let sum = args.batches.write(&mut target, &of(&args.collection, "/patch"), body, &args.once)?;
+            let sum =
+                args.batches.write(&mut target, &collection_path(&args.collection, "/patch"), body, &args.once)?;
             target.show_result(&sum, describe);
             return Ok(());
         }
         (None, [id, patch]) => {
             args.batches.refuse_without_filter()?;
-            let path = of(&args.collection, &format!("/documents/{}", segment(id)));
+            let path = collection_path(&args.collection, &format!("/documents/{}", segment(id)));
             let patch = read_json("the patch", patch, terminal)?;
             let request = HttpClientRequest::new("PATCH", path).json(&patch);
             let request = if args.upsert { request.query("upsert", "true") } else { request };
@@ -364,14 +371,14 @@ pub(super) fn delete(args: &DeleteArgs, terminal: &Terminal) -> Result<(), CliEr
         if let Some(run) = args.batches.dry_run(&args.collection, &body) {
             return run.show(&mut target);
         }
-        let sum = args.batches.write(&mut target, &of(&args.collection, "/delete"), body, &args.once)?;
+        let sum = args.batches.write(&mut target, &collection_path(&args.collection, "/delete"), body, &args.once)?;
         target.show_result(&sum, |it| format!("{} deleted", it["deleted"]));
         return Ok(());
     }
     args.batches.refuse_without_filter()?;
     let request = match &args.ids[..] {
         [id] => {
-            let path = of(&args.collection, &format!("/documents/{}", segment(id)));
+            let path = collection_path(&args.collection, &format!("/documents/{}", segment(id)));
             at_revision(HttpClientRequest::new("DELETE", path), args.revision)
         }
         ids if args.revision.is_some() => {
@@ -400,4 +407,97 @@ fn at_revision(request: HttpClientRequest, revision: Option<u64>) -> HttpClientR
         Some(revision) => request.header("if-match", format!("\"{revision}\"")),
         None => request,
     }
+}
+
+/// Delete the first matching document atomically, and show it
+#[derive(clap::Args)]
+#[command(after_help = "\
+The exit status is 5 if no document matches.
+
+Example:
+  nodewright docs find-and-delete jobs '{\"state\":\"done\"}' --sort created --dir store")]
+pub(super) struct FirstArgs {
+    /// Name of the collection
+    collection: String,
+    /// Filter as JSON
+    filter: String,
+    /// Fields that decide which document is the first; the prefix '-' sorts in descending order
+    #[arg(long, value_name = "PATHS", allow_hyphen_values = true, value_parser = paths)]
+    sort: Option<String>,
+    /// Fields to show, or fields to omit if each has the prefix '-'
+    #[arg(long, value_name = "PATHS", allow_hyphen_values = true, value_parser = paths)]
+    fields: Option<String>,
+    #[command(flatten)]
+    once: IdempotencyArgs,
+    #[command(flatten)]
+    at: StoreArgs,
+}
+
+/// Change the first matching document atomically, and show it
+#[derive(clap::Args)]
+#[command(after_help = "\
+Two workers never claim the same document. The exit status is 5 if no document matches.
+
+Examples:
+  nodewright docs find-and-update jobs '{\"state\":\"new\"}' '{\"$set\":{\"state\":\"taken\"}}' --sort=-priority --dir store
+  nodewright docs find-and-update people '{\"name\":\"Ada\"}' '{\"$inc\":{\"visits\":1}}' --upsert --dir store")]
+pub(super) struct UpdateFirstArgs {
+    #[command(flatten)]
+    first: FirstArgs,
+    /// Patch as JSON
+    patch: String,
+    /// If no document matches, create one from the filter's values and the patch
+    #[arg(long)]
+    upsert: bool,
+    /// Show the document as it was before the change
+    #[arg(long)]
+    before: bool,
+    #[command(flatten)]
+    field_check: FieldCheckArgs,
+}
+
+pub(super) fn update_first(args: &UpdateFirstArgs, terminal: &Terminal) -> Result<(), CliError> {
+    let (patch, returns) =
+        (read_json("the patch", &args.patch, terminal)?, if args.before { "before" } else { "after" });
+    let body = json!({ "patch": patch, "upsert": args.upsert, "return": returns });
+    write_first(&args.first, "/find_and_update", body, Some(&args.field_check), terminal)
+}
+
+pub(super) fn delete_first(args: &FirstArgs, terminal: &Terminal) -> Result<(), CliError> {
+    write_first(args, "/find_and_delete", json!({}), None, terminal)
+}
+
+fn write_first(
+    args: &FirstArgs,
+    route: &str,
+    mut body: Value,
+    field_check: Option<&FieldCheckArgs>,
+    terminal: &Terminal,
+) -> Result<(), CliError> {
+    body["filter"] = read_json("the filter", &args.filter, terminal)?;
+    (body["sort"], body["projection"]) = (json!(args.sort), json!(args.fields));
+    let mut target = args.at.open(terminal)?;
+    if let Some(field_check) = field_check {
+        field_check.check(&mut target, &args.collection, None, body.get("patch"), &args.once)?;
+    }
+    let reply = target
+        .write(HttpClientRequest::new("POST", collection_path(&args.collection, route)).json(&body), &args.once)?;
+    let text = target.well(reply.compact())?;
+    let parsed = LeanValue::parse(&text);
+    let result = parsed.root();
+    let is_found = result.field("id").is_some_and(|id| !id.is_null());
+    if args.at.json {
+        terminal.json(&result);
+    } else if let Some(document) = result.field("document").filter(|_| is_found) {
+        terminal.line(&document.to_string());
+    }
+    // A closed pipe counts too, because this output may be the only copy of the document.
+    if is_found && terminal.has_failed() {
+        return Err(CliError {
+            status: UNREPORTED,
+            message: format!("done, but standard output has failed: {result}"),
+        });
+    }
+    let message = if args.at.json { "" } else { "no document matches (nothing was changed)" };
+    if is_found { Ok(()) } else { Err(CliError { status: 5, message: message.into() }) }
 }

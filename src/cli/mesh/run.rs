@@ -1,22 +1,30 @@
 //! Executes a plan: starts the nodes, injects faults, waits for messages in flight, stops, and checks the records.
+//!
+//! Each node is a child process, which reads commands from its standard input and writes reports to its standard
+//! output, one per line. It exits when its input closes or this process dies, so no node is ever left running.
+//!
+//! With `--trace`, each node records its own trace, and this process records the injected faults. All traces are merged
+//! at the end.
 
-use super::children::{Children, MeshInput, NodeCommand};
-use super::plan::{FaultAction, MeshPlan};
-use super::tracing::Tracing;
+use super::{FaultAction, MeshPlan};
 use crate::base::id::{Incarnation, NodeId};
-use crate::base::trace;
-use crate::cli::CliError;
+use crate::base::trace::{self, TimeBase, Trace, TraceEnd, TraceEvent, TraceHeader, TraceRecord};
+use crate::cli::node_control::{NodeCommand, NodeReport, ReportEvent, seconds};
 use crate::cli::records::PeerState;
-use crate::cli::report::{NodeReport, ReportEvent, seconds};
+use crate::cli::supervise::{Supervisor, reserve_port};
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::verdict::{Finding, NodeTotals, Verdict, judge, load};
+use crate::cli::{CliError, traces};
 use crate::runtime::stop_signals::on_stop_signal;
 use crate::runtime::transport::keys::ClusterSecret;
 use rustix::process::Signal;
+use socket2::Socket;
 use std::collections::BTreeSet;
-use std::io;
+use std::io::{self, BufRead, BufReader};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Time limit for all nodes to connect to each other.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -444,4 +452,203 @@ impl MeshRun<'_> {
             self.plan.run_for.as_secs_f64(),
         ));
     }
+}
+
+/// Settings for glibc's allocator that let the nodes return memory to the system.
+///
+/// One arena: messages queued for a killed node are allocated and freed on different threads, and new links start new
+/// threads. With one arena per thread, each arena would stay at its peak size.
+///
+/// Fixed thresholds: by default, glibc allocates large buffers on the heap after the first one was freed. Buffers from
+/// an outage would then sit between long-lived allocations and never be returned.
+const ALLOCATOR: &str =
+    "glibc.malloc.arena_max=1:glibc.malloc.mmap_threshold=131072:glibc.malloc.trim_threshold=131072";
+
+/// An event from a child process or from the user.
+#[derive(Debug)]
+enum MeshInput {
+    /// A report from a child, with the child's index and start count.
+    Report(usize, u32, NodeReport),
+    /// A child's output ended.
+    Closed(usize, u32),
+    /// Ctrl-C.
+    Interrupt,
+}
+
+/// A node of the mesh.
+struct MeshProcess {
+    /// The node's name.
+    name: String,
+    address: SocketAddr,
+    /// A bound socket that does not listen. It reserves the port, even while the node is down: only a process that
+    /// binds exactly this port (the child) gets it.
+    _port: Socket,
+    /// Number of times the node was started.
+    starts: u32,
+}
+
+/// All nodes of a mesh.
+struct Children {
+    /// The nodes.
+    nodes: Vec<MeshProcess>,
+    /// The processes, in the order of the nodes.
+    processes: Supervisor,
+    events: flume::Sender<MeshInput>,
+}
+
+const NAMES: [&str; 12] =
+    ["alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta", "theta", "iota", "kappa", "lambda", "mu"];
+
+impl Children {
+    /// Chooses names and ports. Does not start the nodes.
+    fn new(
+        plan: &MeshPlan,
+        dir: &Path,
+        secret: &Path,
+        traces: Option<&Path>,
+        events: flume::Sender<MeshInput>,
+    ) -> io::Result<Self> {
+        let mut nodes = Vec::new();
+        for number in 0..plan.nodes {
+            let (port, address) = reserve_port((Ipv4Addr::LOCALHOST, 0).into())?;
+            let name = NAMES.get(number).map_or_else(|| format!("node{}", number + 1), ToString::to_string);
+            nodes.push(MeshProcess { name, address, _port: port, starts: 0 });
+        }
+        // `nodewright status --dir` reads this file.
+        let addresses: Vec<_> = nodes.iter().map(|node| node.address.to_string()).collect();
+        std::fs::write(dir.join("mesh.json"), serde_json::json!({ "nodes": addresses }).to_string())?;
+        let peers: Vec<_> = nodes.iter().map(|node| format!("{}@{}", node.name, node.address)).collect();
+        let common = [
+            "--peers",
+            &peers.join(","),
+            "--secret-file",
+            &secret.display().to_string(),
+            "--record",
+            &dir.display().to_string(),
+            "--delivery",
+            plan.delivery.name(),
+            "--rate",
+            &plan.rate.to_string(),
+            "--size",
+            &plan.size.to_string(),
+            "--json",
+            "--supervised",
+        ];
+        let mut common = common.map(String::from).to_vec();
+        common.extend(plan.show_messages.then(|| "--show-messages".to_string()));
+        common.extend(traces.into_iter().flat_map(|dir| ["--trace".to_string(), dir.display().to_string()]));
+        let token_file = format!("--http-token-file={}", dir.join("pages.token").display());
+        let mut page =
+            plan.http.as_ref().map(|address| vec![format!("--http={address}"), token_file]).unwrap_or_default();
+        page.extend(plan.plain_http.then(|| "--plain-http".to_string()));
+        let mut processes = Supervisor::default();
+        for (number, node) in nodes.iter().enumerate() {
+            let mut command = Command::new(std::env::current_exe()?);
+            command.args(["node", "--name", &node.name, "--listen", &node.address.to_string()]).args(&common);
+            command.args(page.iter().filter(|_| number == 0)).env("GLIBC_TUNABLES", ALLOCATOR);
+            processes.add(&node.name, command, dir.join(format!("{}.log", node.name)));
+        }
+        Ok(Children { nodes, processes, events })
+    }
+
+    /// Starts a node's process. Must be called from the main thread: the
+    /// child dies with the thread that started it.
+    fn start(&mut self, number: usize) -> io::Result<()> {
+        let stdout = self.processes.start_with_output(number)?;
+        let node = &mut self.nodes[number];
+        node.starts += 1;
+        let (events, starts) = (self.events.clone(), node.starts);
+        std::thread::Builder::new().name(format!("reports of {}", node.name)).spawn(move || {
+            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
+                match serde_json::from_str(&line) {
+                    Ok(report) => {
+                        if events.send(MeshInput::Report(number, starts, report)).is_err() {
+                            return;
+                        }
+                    }
+                    Err(error) => log::warn!("a node reports '{line}': {error}"),
+                }
+            }
+            // The receiver is gone if the run has ended.
+            let _ = events.send(MeshInput::Closed(number, starts));
+        })?;
+        Ok(())
+    }
+
+    /// Sends a command to a node. A node that has just ended does not receive the command;
+    /// its end is reported separately.
+    fn order(&mut self, number: usize, order: NodeCommand) {
+        if let Err(error) = self.processes.tell(number, order.line()) {
+            log::debug!("{} did not receive '{}': {error}", self.nodes[number].name, order.line());
+        }
+    }
+}
+
+/// Trace locations and injected faults of a run.
+struct Tracing {
+    /// Output file for the merged trace; `None` if the user gave a directory.
+    file: Option<PathBuf>,
+    dir: PathBuf,
+    epoch_unix_ns: u64,
+    marks: Vec<TraceRecord>,
+    /// The newest incarnation of each node.
+    incarnations: Vec<Option<Incarnation>>,
+}
+
+/// Trace file for the injected faults.
+const PLAN: &str = "plan.trace";
+
+impl Tracing {
+    /// Prepares tracing. If `path` is an existing directory, the nodes write their traces there. Otherwise they write
+    /// below `dir`, and `path` is the file for the merged trace.
+    fn new(path: &Path, dir: &Path, nodes: usize) -> Result<Self, CliError> {
+        let (file, dir) = match path.is_dir() {
+            true => (None, path.to_path_buf()),
+            false => (Some(path.to_path_buf()), dir.join("traces")),
+        };
+        std::fs::create_dir_all(&dir).map_err(|error| CliError::usage(format!("{}: {error}", dir.display())))?;
+        Ok(Tracing { file, dir, epoch_unix_ns: unix_ns(), marks: Vec::new(), incarnations: vec![None; nodes] })
+    }
+
+    /// Returns the directory for the nodes' traces.
+    fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Records a fault that was just injected into `node`.
+    fn mark(&mut self, node: usize, what: TraceEvent) {
+        if let Some(incarnation) = self.incarnations[node] {
+            let at = unix_ns().saturating_sub(self.epoch_unix_ns);
+            self.marks.push(TraceRecord { at, incarnation, what });
+        }
+    }
+
+    /// Writes the injected faults and, if requested, the merged trace. Returns the path and the number of records.
+    fn finish(self) -> Result<(PathBuf, usize), CliError> {
+        let mut header = TraceHeader::new(TimeBase::Wall, self.epoch_unix_ns, "faults injected by nodewright mesh");
+        header.command = Some(command_line());
+        let plan = Trace { header, records: self.marks, tail: TraceEnd::Finished };
+        traces::save(&plan, &self.dir.join(PLAN))?;
+        let (whole, _) = traces::load(std::slice::from_ref(&self.dir))?;
+        let records = whole.records.len();
+        match self.file {
+            Some(file) => traces::save(&whole, &file).map(|()| (file, records)),
+            None => Ok((self.dir, records)),
+        }
+    }
+}
+
+/// Returns the arguments of this process as a shell command.
+fn command_line() -> String {
+    let words = std::env::args_os().skip(1).map(|word| {
+        let word = word.to_string_lossy();
+        let plain = word.chars().all(|letter| letter.is_alphanumeric() || "-_./@,:=".contains(letter));
+        if plain { format!(" {word}") } else { format!(" '{}'", word.replace('\'', r"'\''")) }
+    });
+    format!("nodewright{}", words.collect::<String>())
+}
+
+fn unix_ns() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -1,13 +1,12 @@
 //! Sends a command to the running peer, and shows the results.
 
-use super::commands::PeerCommand;
-use super::delivery::Delivery;
+use super::control::{HOW_TO_CONTINUE, PeerCommand};
 use super::lists::{count, relative, route};
-use super::socket::HOW_TO_CONTINUE;
-use crate::cli::progress::styled_bar;
+use super::viewer::Delivery;
+use crate::cli::terminal::styled_bar;
 use crate::runtime::stop_signals::on_stop_signal;
 
-use super::socket::{self, ControlMessage, ControlRequest, Ready};
+use super::control::{self, ControlMessage, ControlRequest, Ready};
 use crate::cli::store_folder::await_start;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
@@ -59,19 +58,19 @@ pub(super) fn run(
     }
     let request =
         ControlRequest { command, timeout: options.timeout, dir: std::env::current_dir().unwrap_or_default() };
-    socket::send(&socket, &request).map_err(|error| CliError::failed(format!("cannot send the command: {error}")))?;
+    control::send(&socket, &request).map_err(|error| CliError::failed(format!("cannot send the command: {error}")))?;
     socket.set_read_timeout(Some(options.timeout + Duration::from_secs(2))).map_err(lost)?;
     show_messages(BufReader::new(socket), delivery, json, terminal)
 }
 
 fn connect(profile: &Path) -> io::Result<UnixStream> {
-    socket::with_path(profile, |path| UnixStream::connect(path))
+    control::with_path(profile, |path| UnixStream::connect(path))
 }
 
 /// Returns a running peer's whole answer to `list`, without waiting for any start.
 pub(in crate::cli) fn list_now(profile: &Path, timeout: Duration) -> io::Result<String> {
     let socket = connect(profile)?;
-    socket::send(&socket, &ControlRequest { command: PeerCommand::List, timeout, dir: profile.into() })?;
+    control::send(&socket, &ControlRequest { command: PeerCommand::List, timeout, dir: profile.into() })?;
     socket.set_read_timeout(Some(timeout))?;
     io::read_to_string(socket)
 }
@@ -109,14 +108,14 @@ fn show_messages(
             ControlMessage::Summary(text) => terminal.line(&text),
             ControlMessage::Offer(bytes) => {
                 delivery.as_mut().ok_or_else(unexpected)?.make_room(bytes)?;
-                socket::send(peer.get_ref(), &Ready).map_err(lost)?;
+                control::send(peer.get_ref(), &Ready).map_err(lost)?;
             }
             ControlMessage::Picture(bytes, value, text) => {
                 (bar, view) = (None, (value, text));
                 let mut picture = vec![0; bytes as usize];
                 peer.read_exact(&mut picture).map_err(lost)?;
                 delivery.as_mut().ok_or_else(unexpected)?.prepare(picture)?;
-                socket::send(peer.get_ref(), &Ready).map_err(lost)?;
+                control::send(peer.get_ref(), &Ready).map_err(lost)?;
             }
             ControlMessage::Taken => {
                 if let Some(path) = delivery.as_mut().ok_or_else(unexpected)?.show(&view.1)? {

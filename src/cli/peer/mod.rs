@@ -1,19 +1,16 @@
 //! `nodewright peer`: runs a person's peer, or sends a command to the running peer.
 //!
-//! ```text
-//! client --socket in the profile--> server --> execute --> Peer
-//!        <-- progress, answer, picture -----   lists
-//! ```
+//! | file | content |
+//! |---|---|
+//! | `control` | the commands, and the messages on the socket in the profile |
+//! | `server` `lists` | the running peer, which executes commands; its answers as JSON and as text |
+//! | `client` `viewer` | sends one command and prints the answers; saves or draws a picture |
 
 mod client;
-mod commands;
-mod delivery;
-mod execute;
+mod control;
 mod lists;
-mod names;
-mod screen;
 mod server;
-mod socket;
+mod viewer;
 
 pub(super) use client::list_now;
 
@@ -22,7 +19,7 @@ use super::terminal::Terminal;
 use super::tls::ServerTlsArgs;
 use super::values::duration;
 use crate::service::sharing::api::PeerOptions;
-use commands::PeerCommand;
+use control::PeerCommand;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The commands `list`, `rm`, `undo`, `stat` and `explain`.
 
 use super::parallel::{self, Done, FolderArgs, Listed};
-use super::part_copy::PartCopy;
 use super::target::{RingArgs, RingTarget, folder_prefix, name};
+use super::transfer::PartCopy;
 use crate::cli::CliError;
 use crate::cli::escape::for_spreadsheet;
 use crate::cli::several::Outcomes;

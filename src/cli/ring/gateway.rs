@@ -1,10 +1,10 @@
 //! `nodewright ring gateway`: one port for access to the whole ring.
 
 use crate::cli::CliError;
+use crate::cli::serving::folder_access::read_token;
 use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::{ClientTlsArgs, ServerTlsArgs};
-use crate::cli::token::token;
 use crate::cli::values::duration;
 use crate::service::ring::gateway::{Gateway, GatewayOptions, NodeEncryption, WebOrigin};
 use crate::web::BearerToken;
@@ -118,7 +118,7 @@ fn start_with(listen: &str, said: Option<&PathBuf>, options: GatewayOptions) -> 
     let wrong = |error: &dyn std::fmt::Display| CliError::usage(format!("the gateway at {listen}: {error}"));
     let mut addresses = listen.to_socket_addrs().map_err(|error| wrong(&error))?;
     let address = addresses.next().ok_or_else(|| wrong(&"no such host"))?;
-    let token = token(said)?.map(BearerToken::new).transpose().map_err(CliError::usage)?;
+    let token = read_token(said)?.map(BearerToken::new).transpose().map_err(CliError::usage)?;
     let listener = TcpListener::bind(address).map_err(|error| wrong(&error))?;
     Gateway::start(listener, GatewayOptions { token, ..options }).map_err(|error| wrong(&error))
 }

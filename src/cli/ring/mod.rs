@@ -4,15 +4,13 @@
 //! |---|---|
 //! | `serve` `up` `gateway` | one member; a ring of processes; one port in front of the ring |
 //! | `ouroboros_compat` | `set-network` and `run`, with the flags of OuroborosFS |
-//! | `meeting` | connects nodes that were started separately |
 //! | `target` | makes the client, and turns its errors into exit statuses |
-//! | `push` `pull` `transfer` | upload and download of single files; the steps that they share with folders |
-//! | `push_folders` `pull_folder` `parallel` | the same with `-r`; their workers, progress bar and sum |
+//! | `push` `pull` `transfer` | upload and download of files and folders; the steps that they share |
+//! | `parallel` | the worker threads, the progress bar and the summary of `-r` |
 //! | `file_labels` | times and modes of local files |
-//! | `files` `part_copy` | list, rm, undo, stat, explain; the copies of a part |
+//! | `files` | list, rm, undo, stat, explain |
 //! | `uploads` | lists and aborts the unfinished uploads of S3 clients |
-//! | `nodes` | heal, scrub, what-if, drain, forget, rebuild, topology |
-//! | `rebalance` | moves files to nodes that joined later |
+//! | `nodes` | topology, heal, scrub, whatif, drain, forget, rebuild, rebalance |
 //! | `status` | the ring as a picture |
 //!
 //! Commands that do not run a server use [`Client`](crate::ring::Client). They connect to a node or to a gateway.
@@ -21,17 +19,11 @@ mod file_labels;
 mod files;
 #[cfg(feature = "http")]
 mod gateway;
-mod join;
-mod meeting;
 mod nodes;
 pub(super) mod ouroboros_compat;
 mod parallel;
-mod part_copy;
 mod pull;
-mod pull_folder;
 mod push;
-mod push_folders;
-mod rebalance;
 mod serve;
 mod status;
 mod target;
@@ -67,7 +59,7 @@ pub(crate) struct Args {
 enum RingCommand {
     Up(up::Args),
     Serve(serve::Args),
-    Join(join::Args),
+    Join(serve::JoinArgs),
     #[cfg(feature = "http")]
     Gateway(gateway::Args),
     Push(push::Args),
@@ -86,7 +78,7 @@ enum RingCommand {
     Drain(nodes::DrainArgs),
     Forget(nodes::ForgetArgs),
     Rebuild(nodes::RebuildArgs),
-    Rebalance(rebalance::Args),
+    Rebalance(nodes::RebalanceArgs),
 }
 
 impl Args {
@@ -105,7 +97,7 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     match &args.what {
         RingCommand::Up(args) => up::run(args, terminal),
         RingCommand::Serve(args) => serve::run(args, terminal),
-        RingCommand::Join(args) => join::run(args, terminal),
+        RingCommand::Join(args) => serve::join(args, terminal),
         #[cfg(feature = "http")]
         RingCommand::Gateway(args) => gateway::run(args, terminal),
         RingCommand::Push(args) => push::run(args, terminal),
@@ -124,6 +116,6 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         RingCommand::Drain(args) => nodes::drain(args, terminal),
         RingCommand::Forget(args) => nodes::forget(args, terminal),
         RingCommand::Rebuild(args) => nodes::rebuild(args, terminal),
-        RingCommand::Rebalance(args) => rebalance::run(args, terminal),
+        RingCommand::Rebalance(args) => nodes::rebalance(args, terminal),
     }
 }

@@ -1,17 +1,29 @@
-//! `nodewright ring serve`: runs one member of a ring.
+//! `nodewright ring serve` and `nodewright ring join`: run one member of a ring.
+//!
+//! In OuroborosFS, nodes start separately, and a client links them with `NODE NEXT`. For that case, a node with an
+//! empty ring can delete its directory and restart as a member of the other node's ring; see [`watch_meetings`].
 
-use super::meeting;
 use crate::cli::CliError;
+use crate::cli::serving::folder_access::read_token;
 use crate::cli::serving::{ReadyMessage, Server, ServerArgs, listens, time};
 use crate::cli::terminal::Terminal;
-use crate::cli::token::token;
 use crate::cli::values::duration;
-use crate::node::Guard;
+use crate::node::{Guard, Running};
 use crate::service::ring::api::Ring;
+use crate::service::ring::chunk_store::PACKS;
+use crate::service::ring::client::Client;
+use crate::service::ring::client_rules::AGAIN_AFTER;
 use crate::service::ring::durability::Durability;
+use crate::service::ring::member::Meeting;
+use crate::service::ring::text::RingRequest;
+use clap::Parser;
 use serde_json::json;
-use std::path::PathBuf;
-use std::time::Duration;
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 /// Run one member of a ring; clients use the text protocol on its port
 #[derive(clap::Args)]
@@ -76,7 +88,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
 }
 
 /// Runs the node. If there are `members`, the node joins their ring.
-pub(super) fn run_joining(args: &Args, members: &[String], terminal: &Terminal) -> Result<(), CliError> {
+fn run_joining(args: &Args, members: &[String], terminal: &Terminal) -> Result<(), CliError> {
     let mut config = args.server.over(args.server.file()?);
     if !members.is_empty() {
         config.remove("has_peers");
@@ -107,17 +119,117 @@ pub(super) fn run_joining(args: &Args, members: &[String], terminal: &Terminal) 
     if args.may_join {
         server.node.allow_cluster_change();
         server.node.guard(Guard::WithToken);
-        token_of_others = token(token_file.as_ref())?;
+        token_of_others = read_token(token_file.as_ref())?;
     }
     server.serve(args.server.supervised, args.json, terminal, |running| {
         let listen = listens(running);
         if args.may_join {
-            joins = Some(meeting::watch(running, advertised.unwrap_or(listen.clone()), token_of_others));
+            joins = Some(watch_meetings(running, advertised.unwrap_or(listen.clone()), token_of_others));
         }
         ReadyMessage { facts: json!({}), line: format!("answers at {listen}") }
     })?;
     match joins.and_then(|joins| joins.get().cloned()) {
-        Some(address) => Err(meeting::join(&dir, &address)),
+        Some(address) => Err(restart_in_other_ring(&dir, &address)),
         None => Ok(()),
+    }
+}
+
+/// Run a node that joins a running ring (same as `ring serve --join`)
+#[derive(clap::Args)]
+#[command(after_help = "\
+Existing files stay on their nodes until you run `ring rebalance`. New files also use the new node.
+
+Examples:
+  nodewright ring join 127.0.0.1:7000 --listen 127.0.0.1:7005 --dir nodes/7005 --secret-file nodes/cluster.secret \\
+      --token-file nodes/client.token
+      Join a ring started by `ring up`")]
+#[command(mut_arg("peers", |it| it.hide(true)), mut_arg("join", |it| it.hide(true)))]
+#[group(skip)]
+pub(super) struct JoinArgs {
+    /// Addresses of one or more members of the ring
+    #[arg(value_name = "HOST:PORT", value_delimiter = ',', required = true, conflicts_with_all = ["peers", "join"])]
+    members: Vec<String>,
+    /// More options, as before the `--`
+    #[arg(last = true)]
+    more: Vec<OsString>,
+    #[command(flatten)]
+    serve: Args,
+}
+
+/// The arguments of `ring join`, read as from a command line.
+#[derive(Parser)]
+struct JoinLine {
+    #[command(flatten)]
+    args: JoinArgs,
+}
+
+pub(super) fn join(args: &JoinArgs, terminal: &Terminal) -> Result<(), CliError> {
+    if args.more.is_empty() {
+        return run_joining(&args.serve, &args.members, terminal);
+    }
+    // The word `join` takes the place of the program's name.
+    let words = std::env::args_os().skip(2).filter(|word| word != "--");
+    let args = JoinLine::try_parse_from(words).map_err(CliError::usage)?.args;
+    run_joining(&args.serve, &args.members, terminal)
+}
+
+/// How long an invited node may take to start and to answer.
+const INVITED_TIMEOUT: Duration = Duration::from_secs(30);
+/// Delay before the node stops, so that the client receives its reply.
+const ANSWERED_BEFORE: Duration = Duration::from_millis(200);
+
+/// Acts on the node's meetings. When the node has stopped, the result holds the address of the ring that it should join,
+/// if there is one.
+fn watch_meetings(running: &Running, own: String, token: Option<String>) -> Arc<OnceLock<String>> {
+    let (meetings, running, joins) = (running.events::<Meeting>(), running.clone(), Arc::new(OnceLock::new()));
+    let join = joins.clone();
+    std::thread::spawn(move || {
+        for meeting in meetings {
+            match meeting {
+                Meeting::Invite(address) => invite(&address, &own, token.as_deref()),
+                Meeting::Join(address) => {
+                    std::thread::sleep(ANSWERED_BEFORE);
+                    let _ = join.set(address); // only once: the loop ends here
+                    return running.stop();
+                }
+            }
+        }
+    });
+    joins
+}
+
+/// Asks another node to join this ring. Tries again while that node starts.
+fn invite(address: &str, own: &str, token: Option<&str>) {
+    let until = Instant::now() + INVITED_TIMEOUT;
+    let client = token.into_iter().fold(Client::new([address]).timeout(INVITED_TIMEOUT), Client::token);
+    loop {
+        match client.ask_once(&RingRequest::Next(own.to_owned())) {
+            Err(trouble) if trouble.is_temporary() && Instant::now() < until => std::thread::sleep(AGAIN_AFTER),
+            Err(why) => return log::warn!("{address} does not join the ring of {own}: {why}"),
+            Ok(_) => return,
+        }
+    }
+}
+
+/// Deletes the directory of an empty ring, and starts this program again as a member of another ring.
+fn restart_in_other_ring(dir: &Path, address: &str) -> CliError {
+    // A ring that has lost its log looks empty, although its parts are there.
+    let has_files = |folder| std::fs::read_dir(dir.join(folder)).is_ok_and(|mut files| files.next().is_some());
+    if ["content", "backup", "unlisted", PACKS].into_iter().any(has_files) {
+        return CliError::failed(format!(
+            "{} holds parts of files that its ring does not list, so this node does not join {address} (nothing was \
+             deleted): start it again and run `ring rebuild`, or move the directory aside",
+            dir.display()
+        ));
+    }
+    if let Err(error) = std::fs::remove_dir_all(dir) {
+        return CliError::failed(format!("{}: {error}", dir.display()));
+    }
+    let program = std::env::current_exe().map_err(CliError::failed);
+    let started =
+        program.map(|program| Command::new(program).args(std::env::args_os().skip(1)).args(["--join", address]).exec());
+    match started {
+        Ok(error) => CliError::failed(error), // `exec` returns only if it fails
+        Err(failure) => failure,
     }
 }

@@ -2,8 +2,8 @@
 
 use super::files::copies;
 use super::nodes::hops;
-use super::part_copy::PartCopy;
 use super::target::{RingArgs, RingTarget};
+use super::transfer::PartCopy;
 use crate::cli::CliError;
 use crate::cli::terminal::{Colour, Terminal};
 use crate::service::ring::netmap::{Netmap, NodeStatus};

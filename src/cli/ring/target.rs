@@ -2,12 +2,11 @@
 
 use crate::base::error::Effect;
 use crate::cli::CliError;
-use crate::cli::serving::folder_access::ServerAccess;
+use crate::cli::serving::folder_access::{ServerAccess, read_token};
 use crate::cli::store_folder::{await_cluster, await_start, check_addresses, is_claimed};
 use crate::cli::supervise::POLL_INTERVAL;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
-use crate::cli::token::token;
 use crate::cli::values::duration;
 use crate::runtime::transport::private;
 use crate::service::ring::client::{Client, prefix_of};
@@ -120,7 +119,7 @@ impl RingArgs {
                 RingAccess { addresses: self.at.clone(), token_file }
             }
         };
-        let token = token(self.token_file.as_ref().or(token_file.as_ref()))?;
+        let token = read_token(self.token_file.as_ref().or(token_file.as_ref()))?;
         let client = token.into_iter().fold(Client::new(addresses), Client::token);
         let client = self.tls.roots()?.into_iter().fold(client, Client::trust).timeout(timeout);
         Ok(RingTarget { client, json: self.json, terminal })

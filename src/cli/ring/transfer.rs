@@ -1,11 +1,9 @@
-//! The steps that transfers of single files and of folders share.
+//! The steps that uploads and downloads share: comparing hashes, resuming a download, counting copies, and the output.
 
-use super::part_copy::PartCopy;
 use super::target::RingTarget;
 use crate::base::words::{counted, form};
-use crate::cli::progress::styled_bar;
-use crate::cli::scratch_file;
-use crate::cli::{free_name, output_file};
+use crate::cli::terminal::styled_bar;
+use crate::cli::{output_file, scratch_file};
 use crate::service::ring::client::Client;
 use crate::service::ring::client_rules::BLOCK_BYTES;
 use crate::service::ring::name::FileName;
@@ -88,7 +86,7 @@ pub(super) fn download(
     is_wanted: impl Fn(&Path) -> bool,
     mut arrived: impl FnMut(u64),
 ) -> Result<(), ClientError> {
-    let publish = if replaces { output_file::publish } else { free_name::take };
+    let publish = if replaces { output_file::publish } else { output_file::publish_new };
     // The text comes from a server, and becomes part of a path.
     let root = String::from_iter(stat.root.chars().filter(char::is_ascii_hexdigit).take(16));
     let beside = |ending: &str| {
@@ -192,4 +190,23 @@ pub(super) fn skipped_json(name: &FileName, stat: &FileStat) -> Value {
 pub(super) fn fetched_json(name: &FileName, output: &Path, stat: &FileStat) -> Value {
     let FileStat { size, root, version, .. } = stat;
     json!({ "name": name.as_str(), "file": output.to_string_lossy(), "size": size, "root": root, "version": version })
+}
+
+/// One copy of a part, as a line of the reply to `FILE EXPLAIN` describes it.
+pub(super) struct PartCopy {
+    pub(super) part: u64,
+    pub(super) role: String,
+    pub(super) port: String,
+    pub(super) state: String,
+    pub(super) verified: String,
+}
+
+impl PartCopy {
+    /// Returns `None` for the last line of the reply.
+    pub(super) fn read(line: &str) -> Option<Self> {
+        let mut fields = line.strip_prefix("part ")?.split(' ').map(str::to_owned);
+        let (part, role, port, state) = (fields.next()?.parse().ok()?, fields.next()?, fields.next()?, fields.next()?);
+        let verified = fields.next()?.strip_prefix("verified=")?.to_owned();
+        Some(PartCopy { part, role, port, state, verified })
+    }
 }

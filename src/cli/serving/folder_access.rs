@@ -1,9 +1,10 @@
-//! The files through which clients reach a server or a local cluster by its folder.
+//! The files through which clients reach a server or a local cluster by its folder: addresses, secret and tokens.
 //!
 //! Only the user who runs the server can read these files. They hold the credentials, or name the files that the server
 //! was given, so a command with `--dir` needs no further option.
 
 use crate::cli::CliError;
+use crate::cli::output_file::protect_input;
 use crate::node::credentials::{SECRET_FILE, TOKEN_FILE};
 use crate::runtime::transport::private;
 use serde::{Deserialize, Serialize};
@@ -91,4 +92,19 @@ impl Drop for PublishedAccess {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path); // without its lock, a leftover is ignored
     }
+}
+
+/// Reads the token from its file, if one is given.
+pub(in crate::cli) fn read_token(path: Option<&PathBuf>) -> Result<Option<String>, CliError> {
+    let read = |path: &PathBuf| {
+        // The file may be one that the command has found in a cluster's folder.
+        protect_input(path);
+        let text = std::fs::read(path).and_then(crate::base::text::decode);
+        let text = text.map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
+        match text.trim() {
+            "" => Err(CliError::usage(format!("{} holds no token: write one line into it", path.display()))),
+            text => Ok(text.to_owned()),
+        }
+    };
+    path.map(read).transpose()
 }

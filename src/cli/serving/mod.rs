@@ -11,14 +11,12 @@ pub(super) mod folder_access;
 pub(super) mod no_documents;
 mod options;
 mod server;
-#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
-mod service;
 
 #[cfg(feature = "http")]
 pub(super) use options::list;
 #[cfg(feature = "ring")]
 pub(super) use options::time;
 pub(super) use options::{OTHER_VARIABLES, ServerArgs};
-pub(super) use server::{Server, page_login};
 #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
-pub(super) use service::{ReadyMessage, listens, stop_requests};
+pub(super) use server::{ReadyMessage, listens, stop_requests};
+pub(super) use server::{Server, page_login};

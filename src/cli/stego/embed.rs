@@ -1,15 +1,17 @@
-//! `nodewright stego embed`.
+//! `nodewright stego embed`: hides a payload in cover images.
 
-use super::{EachImage, FormatArg, LimitArgs, covers, earlier_results, files, for_each, refused, session};
+use super::{EachImage, FormatArg, LimitArgs, covers, files, for_each, refused, session};
 use crate::base::lsb::{Bits, Channels};
 use crate::cli::CliError;
 use crate::cli::output_file::check_output;
 use crate::cli::terminal::Terminal;
 use crate::service::stego::{
-    EmbedOptions, Error, Format, Output, Payload, StegoImage, capacity, embed, embed_over, is_mostly_transparent,
+    Cover, EmbedOptions, Error, ExtractOptions, Format, Output, PasswordSession, Payload, StegoImage, capacity, embed,
+    embed_over, extract_over, is_mostly_transparent,
 };
 use clap::ValueEnum;
 use serde_json::json;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Why a large cover may have little room.
@@ -176,7 +178,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             hidden.notes.extend(file.notes);
             if keeps_earlier {
                 let (results, places) = (std::slice::from_mut(&mut hidden), std::slice::from_ref(&place));
-                earlier_results::keep(results, places, &payload, &options, session.as_mut());
+                keep_earlier_results(results, places, &payload, &options, session.as_mut());
             }
             check(&place, &hidden).and_then(|()| finish(cover, (&place, keeps_earlier), &hidden, args.json, terminal))
         });
@@ -206,7 +208,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     })?;
     hidden.iter_mut().zip(read).for_each(|(hidden, file)| hidden.notes.extend(file.notes));
     if keeps_earlier {
-        earlier_results::keep(&mut hidden, &places, &payload, &options, session.as_mut());
+        keep_earlier_results(&mut hidden, &places, &payload, &options, session.as_mut());
     }
     // Only all parts together are of use.
     places.iter().zip(&hidden).try_for_each(|(place, hidden)| check(place, hidden))?;
@@ -253,4 +255,45 @@ fn finish(
     }
     let notes: String = hidden.notes.iter().map(|note| format!("\n  {name}: {note}")).collect();
     Ok(format!("{out}: {} of {} bytes used{notes}", hidden.stored_bytes, hidden.capacity))
+}
+
+/// Keeps the output of an earlier run: puts the files at `places` into `results`, if they show the same pictures and
+/// together hold the same payload.
+///
+/// Sealing and matching draw random numbers, so each run gives other bytes. Without this step, a repeated command would
+/// refuse to replace its own results.
+fn keep_earlier_results(
+    results: &mut [StegoImage],
+    places: &[PathBuf],
+    payload: &Payload,
+    options: &EmbedOptions,
+    session: Option<&mut PasswordSession>,
+) {
+    if options.format != Format::Sealed && !options.matching {
+        return;
+    }
+    let read = |(place, new): (&PathBuf, &StegoImage)| {
+        let file = place.is_file().then(|| fs::read(place))?.ok()?;
+        looks_the_same(&file, &new.image, options).then_some(file)
+    };
+    let Some(earlier) = places.iter().zip(&*results).map(read).collect::<Option<Vec<_>>>() else { return };
+    let reading = ExtractOptions { format: Some(options.format), limits: options.limits };
+    let images: Vec<&[u8]> = earlier.iter().map(Vec::as_slice).collect();
+    if extract_over(&images, &reading, session).is_ok_and(|found| found.payload == *payload) {
+        for (result, file) in results.iter_mut().zip(earlier) {
+            result.image = file;
+            result.notes.push("an earlier result has this payload, and stays with its options; --force replaces it");
+        }
+    }
+}
+
+fn looks_the_same(one: &[u8], other: &[u8], options: &EmbedOptions) -> bool {
+    let [Ok(one), Ok(other)] = [one, other].map(|file| Cover::read(file, &options.limits, false).map(Cover::into_rgb8))
+    else {
+        return false;
+    };
+    // Two runs may have moved a sample in opposite directions.
+    let distance_max = 2 * ((1_u8 << options.bits.get()) - 1);
+    (one.width, one.height, one.layout) == (other.width, other.height, other.layout)
+        && one.pixels.iter().zip(&other.pixels).all(|(one, other)| one.abs_diff(*other) <= distance_max)
 }

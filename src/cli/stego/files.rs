@@ -1,9 +1,8 @@
 //! Files, folders, patterns and pipes.
 
-use crate::cli::CliError;
-use crate::cli::free_name;
 use crate::cli::output_file::{OutputFile, Publish, protect_input, publish, unwritten};
 use crate::cli::terminal::Terminal;
+use crate::cli::{CliError, output_file};
 use crate::service::stego::converter::Converter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -159,7 +158,7 @@ pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
 
 /// Writes to a path that has passed [`check_free`].
 pub(super) fn write_new(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    write_with(free_name::take, path, bytes)
+    write_with(output_file::publish_new, path, bytes)
 }
 
 pub(super) fn write_with<T>(publish: Publish<T>, path: &Path, bytes: &[u8]) -> Result<(), CliError> {

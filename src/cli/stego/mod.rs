@@ -17,20 +17,12 @@
 #[cfg(feature = "stego_service")]
 mod config;
 mod covers;
-mod earlier_results;
 mod embed;
 mod extract;
 mod files;
 mod inspect;
-mod page;
-#[cfg(feature = "stego_service")]
-mod progress;
-#[cfg(feature = "stego_service")]
-mod schedule;
 #[cfg(feature = "stego_service")]
 mod send;
-#[cfg(feature = "stego_service")]
-mod send_report;
 #[cfg(feature = "stego_service")]
 mod serve;
 #[cfg(feature = "stego_service")]

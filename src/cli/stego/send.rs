@@ -1,20 +1,20 @@
-//! A client that sends images at a given rate, and verifies and counts the results.
+//! `nodewright stego send`: a client that sends images by a schedule, verifies the results, and reports statistics.
 
-use super::config::ClientFile;
-use super::progress::SendProgress;
-use super::schedule::Schedule;
-use super::send_report::SendReport;
+use super::config::{ClientFile, Schedule};
 use super::{covers, files};
 use crate::cli::CliError;
 use crate::cli::output_file::folder_of;
-use crate::cli::serving::folder_access::token_in;
-use crate::cli::terminal::Terminal;
+use crate::cli::serving::folder_access::{read_token, token_in};
+use crate::cli::terminal::{Terminal, styled_bar};
 use crate::cli::tls::ClientTlsArgs;
-use crate::cli::token::token;
-use crate::service::stego::api::{StegoClient, TaskError};
+use crate::service::stego::api::{StegoClient, TaskError, TaskImage};
 use crate::service::stego::service::TaskInput;
 use crate::service::stego::{EmbedOptions, Format, notes_on_cover};
 use bytes::Bytes;
+use flume::{Receiver, RecvTimeoutError};
+use indicatif::ProgressBar;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -124,7 +124,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         name,
         servers: file.client.server_addresses.clone(),
         schedule: file.requests.schedule().map_err(CliError::usage)?,
-        token: token(args.token_file.clone().or_else(|| token_in(folder_of(&args.config))).as_ref())?,
+        token: read_token(args.token_file.clone().or_else(|| token_in(folder_of(&args.config))).as_ref())?,
         roots: args.tls.roots()?,
         images: images(folder, args.format(), terminal)?,
         base: u64::try_from(since.as_micros()).unwrap_or(u64::MAX / 2),
@@ -199,7 +199,7 @@ impl SendPlan<'_> {
         sender: usize,
         numbers: &flume::Receiver<u64>,
         ended: &flume::Receiver<()>,
-        done: &flume::Sender<(u64, super::send_report::SentRequest)>,
+        done: &flume::Sender<(u64, SentRequest)>,
     ) {
         let mut client = StegoClient::new(&self.name, &self.servers).prefer_server(sender);
         if let Some(token) = &self.token {
@@ -223,11 +223,157 @@ impl SendPlan<'_> {
         }
     }
 
-    fn keep(&self, number: u64, embedded: crate::service::stego::api::TaskImage) -> super::send_report::SentRequest {
+    fn keep(&self, number: u64, embedded: crate::service::stego::api::TaskImage) -> SentRequest {
         let place = files::free_name(&self.args.out.join(super::serve::file_name(&self.name, number)));
-        match files::write_with(crate::cli::free_name::take_next, &place, &embedded.image) {
+        match files::write_with(crate::cli::output_file::publish_beside, &place, &embedded.image) {
             Ok(()) => Ok(embedded),
             Err(failure) => Err(TaskError::Failed(failure.message)),
         }
+    }
+}
+
+/// Interval between progress lines if no bar is shown.
+const LINE_EVERY: Duration = Duration::from_secs(10);
+/// Time between two updates of the bar's clock.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Shows how many requests have ended.
+struct SendProgress<'t> {
+    terminal: &'t Terminal,
+    bar: ProgressBar,
+    total: u64,
+    begun: Instant,
+    shown: Instant,
+}
+
+impl<'t> SendProgress<'t> {
+    /// Starts the progress display.
+    fn new(total: u64, terminal: &'t Terminal) -> Self {
+        let bar = styled_bar(Some(total), "{bar:40} {pos}/{len} {msg} {elapsed}", false);
+        bar.enable_steady_tick(TICK);
+        if bar.is_hidden() {
+            terminal.complain(&format!("sending {total} requests"));
+        }
+        let begun = Instant::now();
+        SendProgress { terminal, bar, total, begun, shown: begun }
+    }
+
+    /// Waits for the next result, and returns `None` after the last one. The inner value is `None` if it is
+    /// time to show the progress again.
+    fn wait(&self, results: &Receiver<(u64, SentRequest)>) -> Option<Option<(u64, SentRequest)>> {
+        match results.recv_timeout(LINE_EVERY) {
+            Ok(result) => Some(Some(result)),
+            Err(RecvTimeoutError::Timeout) => Some(None),
+            Err(RecvTimeoutError::Disconnected) => None,
+        }
+    }
+
+    /// Shows how many requests have ended, and how.
+    fn show(&mut self, ended: u64, summary: &str) {
+        self.bar.set_position(ended);
+        self.bar.set_message(summary.to_string());
+        if self.bar.is_hidden() && self.shown.elapsed() >= LINE_EVERY {
+            self.shown = Instant::now();
+            let seconds = self.begun.elapsed().as_secs();
+            self.terminal.complain(&format!("{ended} of {} requests after {seconds} s: {summary}", self.total));
+        }
+    }
+
+    /// Removes the bar.
+    fn end(&self) {
+        self.bar.finish_and_clear();
+    }
+}
+
+/// Result of one request.
+type SentRequest = Result<TaskImage, TaskError>;
+
+#[derive(Default)]
+struct SendReport {
+    sent: u64,
+    succeeded: u64,
+    failed: u64,
+    wrong: u64,
+    retried: u64,
+    took_ms: Vec<f64>,
+    servers: BTreeMap<String, u64>,
+    first_failure: Option<String>,
+}
+
+impl SendReport {
+    fn add(&mut self, out: &Path, number: u64, result: SentRequest) {
+        self.sent += 1;
+        match result {
+            Ok(embedded) => {
+                self.succeeded += 1;
+                self.wrong += u64::from(embedded.wrong);
+                self.retried += u64::from(embedded.retries);
+                self.took_ms.push(embedded.took.as_secs_f64() * 1000.0);
+                *self.servers.entry(embedded.server).or_insert(0) += 1;
+            }
+            Err(error) => {
+                self.failed += 1;
+                // The library's advice needs a request id, and each run of the command draws new ones.
+                let error: String = match error {
+                    TaskError::TimedOut(after) => {
+                        format!("no result within {after:.1?} (no file was written): send the image again")
+                    }
+                    other => other.to_string(),
+                };
+                log::warn!("request {number} for {}: {error}", out.display());
+                self.first_failure.get_or_insert_with(|| format!("request {number}: {error}"));
+            }
+        }
+    }
+
+    /// How many requests have ended.
+    fn sent(&self) -> u64 {
+        self.sent
+    }
+
+    fn first_failure(&self) -> Option<String> {
+        self.first_failure.clone()
+    }
+
+    fn summary(&self) -> String {
+        let SendReport { succeeded, failed, wrong, retried, .. } = self;
+        format!("{succeeded} succeeded and verified, {failed} failed, {wrong} wrong, {retried} retried")
+    }
+
+    /// Returns the report as JSON, with latencies in milliseconds.
+    fn report(&self, client: &str, load_per_request: f64, took: Duration) -> Value {
+        let mut sorted = self.took_ms.clone();
+        sorted.sort_by(f64::total_cmp);
+        let at = |part: f64| sorted.get(((sorted.len() as f64 - 1.0) * part).round() as usize).copied();
+        json!({
+            "client": client,
+            "sent": self.sent,
+            "succeeded": self.succeeded,
+            "verified": self.succeeded,
+            "failed": self.failed,
+            "wrong": self.wrong,
+            "retried": self.retried,
+            "seconds": took.as_secs_f64(),
+            "per_second": self.succeeded as f64 / took.as_secs_f64().max(1e-9),
+            "latency_ms": { "p50": at(0.5), "p95": at(0.95), "p99": at(0.99) },
+            "servers": self.servers,
+            "load_per_request": load_per_request,
+        })
+    }
+
+    /// Formats the report as human-readable lines.
+    fn lines(&self, report: &Value) -> Vec<String> {
+        let ms = |which: &str| report["latency_ms"][which].as_f64().map_or("-".into(), |ms| format!("{ms:.1} ms"));
+        let mut lines = vec![
+            format!("sent         {}", self.sent),
+            format!("succeeded    {} (each verified by extraction)", self.succeeded),
+            format!("failed       {}", self.failed),
+            format!("wrong        {}", self.wrong),
+            format!("retried      {}", self.retried),
+            format!("latency      p50 {}, p95 {}, p99 {}", ms("p50"), ms("p95"), ms("p99")),
+            format!("rate         {:.1} a second", report["per_second"].as_f64().unwrap_or(0.0)),
+        ];
+        lines.extend(self.servers.iter().map(|(server, count)| format!("  {server:<22} {count}")));
+        lines
     }
 }

@@ -3,10 +3,9 @@
 use super::config::ClientFile;
 use crate::cli::CliError;
 use crate::cli::output_file::folder_of;
-use crate::cli::serving::folder_access::token_in;
+use crate::cli::serving::folder_access::{read_token, token_in};
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
-use crate::cli::token::token;
 use crate::service::stego::api::StegoClient;
 use serde_json::json;
 use std::path::PathBuf;
@@ -47,7 +46,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     }
     let mut client = StegoClient::new("stats", servers);
     let token_file = args.token_file.clone().or_else(|| token_in(folder_of(args.config.as_ref()?)));
-    if let Some(token) = token(token_file.as_ref())? {
+    if let Some(token) = read_token(token_file.as_ref())? {
         client = client.token(token);
     }
     if let Some(roots) = args.tls.roots()? {

@@ -2,11 +2,11 @@
 
 use crate::cli::CliError;
 use crate::cli::local_cluster::{LocalCluster, PagePort, refuse_node_variables};
+use crate::cli::serving::folder_access::read_token;
 use crate::cli::serving::stop_requests;
 use crate::cli::store_folder::{Layout, START_TIMEOUT, check_stopped};
 use crate::cli::supervise::{ChildEvent, Restart};
 use crate::cli::terminal::Terminal;
-use crate::cli::token::token;
 use crate::runtime::transport::private;
 use crate::service::stego::api::StegoClient;
 use serde_json::json;
@@ -88,7 +88,7 @@ impl StegoCluster {
         let mut local = LocalCluster::claim(dir, Layout::Stego)?;
         check_stopped(dir, (1..=servers).map(|number| format!("server{number}")))?;
         local.provide_credentials(None, insecure)?;
-        let mut cluster = StegoCluster { addresses: Vec::new(), token: token(local.token_file())?, local };
+        let mut cluster = StegoCluster { addresses: Vec::new(), token: read_token(local.token_file())?, local };
         for number in 0..servers {
             let port = base_port.map_or(0, |base| base + number);
             let refused = |error| CliError::failed(format!("port {port} of server{}: {error}", number + 1));

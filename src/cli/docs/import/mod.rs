@@ -12,13 +12,11 @@ pub(super) use extended_json::Conversions;
 pub use table::read_for_fuzzing;
 pub(super) use table::{read_plainly, steps};
 
-use super::batch::ImportBatch;
 use super::differences::shortened;
-use super::dry_run::{EXAMPLE_BYTES, EXAMPLES_MAX, UNCHECKED};
-use super::format::Format;
 use super::idempotency::KeyUntil;
 use super::target::{StoreArgs, StoreTarget, ensure_collection};
-use super::transfer::progress;
+use super::transfer::{Format, ImportBatch, progress};
+use super::write_many::{EXAMPLE_BYTES, EXAMPLES_MAX, UNCHECKED};
 use super::{key, status_after_part, status_of};
 use crate::base::error::Effect;
 use crate::base::text::Decoder;

@@ -3,7 +3,7 @@
 use super::reader::ReadDocument;
 use crate::base::words::counted;
 use crate::cli::docs::differences::{for_each_difference, inner_fields};
-use crate::cli::docs::pages::Pages;
+use crate::cli::docs::target::Pages;
 use crate::service::documents::http::Problem;
 use crate::service::documents::http::client::HttpClient;
 use crate::service::documents::query::{ID, Path};

@@ -2,7 +2,7 @@
 
 use super::table::Table;
 use crate::cli::docs::differences::shortened;
-use crate::cli::docs::pages::Pages;
+use crate::cli::docs::target::Pages;
 use crate::service::documents::http::Problem;
 use crate::service::documents::http::client::HttpClient;
 use crate::service::documents::query::lean::LeanValue;

@@ -29,7 +29,7 @@ pub(super) use sample::sample;
 
 use super::reader::NO_SUCH_POSITION;
 use crate::base::words::counted;
-use crate::cli::docs::format::Format;
+use crate::cli::docs::transfer::Format;
 use crate::service::documents::query::{ID, Path};
 use crate::service::documents::{Document, ID_BYTES_MAX};
 use cell::start;

@@ -3,8 +3,8 @@
 use super::cell::Decimal;
 use super::column::GivenType;
 use super::rows::Signs;
-use crate::cli::docs::format::Format;
 use crate::cli::docs::lists::{self, List};
+use crate::cli::docs::transfer::Format;
 use clap::ValueEnum;
 
 /// Options for CSV and TSV

@@ -3,7 +3,7 @@
 //! The crate `csv` accepts any input: a quote without its partner swallows the rest of the file. So the text first passes
 //! a check, which also bounds the memory of a row, ends all rows alike, and resolves comments and escapes.
 
-use crate::cli::docs::format::COLUMNS_MAX;
+use crate::cli::docs::transfer::COLUMNS_MAX;
 use crate::service::documents::DOCUMENT_BYTES_MAX;
 use csv::StringRecord;
 use std::io::{self, BufRead, BufReader, Read};

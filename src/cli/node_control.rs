@@ -1,8 +1,13 @@
-//! Reports of a node, printed for the user or for the parent process.
+//! The lines that `nodewright node` exchanges with the user, or with `nodewright mesh` as its parent.
+//!
+//! The node prints a [`NodeReport`] for each event. It gets a [`NodeCommand`] from Ctrl-C, from SIGTERM and, if it is
+//! supervised, from each line on standard input.
 
 use super::records::PeerState;
 use super::terminal::{Colour, Terminal};
+use crate::runtime::stop_signals::on_stop_signal;
 use serde::{Deserialize, Serialize};
+use std::io::BufRead;
 
 /// An event at a node. As JSON:
 /// `{"node":"alpha","at_ms":1200,"event":"peer","peer":"beta",...}`.
@@ -120,6 +125,65 @@ impl NodeReport {
 /// A time of a run, right aligned.
 pub(crate) fn seconds(ms: u64) -> String {
     format!("{:>7.2} s ", ms as f64 / 1000.0)
+}
+
+/// A command for the main loop.
+#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+pub(super) enum NodeCommand {
+    /// Stop broadcasting.
+    Hush,
+    /// Stop when no messages are in flight. A second `Stop` takes effect immediately.
+    Stop,
+    /// Cut connections at random.
+    Cut,
+}
+
+impl NodeCommand {
+    const ALL: [NodeCommand; 3] = [NodeCommand::Hush, NodeCommand::Stop, NodeCommand::Cut];
+
+    /// Returns the line that stands for this command.
+    pub(super) fn line(self) -> &'static str {
+        match self {
+            NodeCommand::Hush => "hush",
+            NodeCommand::Stop => "stop",
+            NodeCommand::Cut => "cut",
+        }
+    }
+}
+
+/// Capacity of the command queue. A full queue blocks the sender.
+const ORDERS_MAX: usize = 64;
+
+/// Starts listening for commands. If `supervised`, the end of standard input means `Stop`.
+pub(super) fn listen_for_commands(supervised: bool) -> flume::Receiver<NodeCommand> {
+    let (sender, orders) = flume::bounded(ORDERS_MAX);
+    let interrupt = sender.clone();
+    let handled = on_stop_signal(move || {
+        // A full queue is assumed to contain a `Stop` already.
+        let _ = interrupt.try_send(NodeCommand::Stop);
+    });
+    if let Err(error) = handled {
+        log::warn!("Ctrl-C will not stop this node gracefully: {error}");
+    }
+    if supervised {
+        let read = move || {
+            for line in std::io::stdin().lock().lines().map_while(Result::ok) {
+                let Some(order) = NodeCommand::ALL.into_iter().find(|it| it.line() == line) else {
+                    log::warn!("unknown command '{line}'");
+                    continue;
+                };
+                if sender.send(order).is_err() {
+                    return;
+                }
+            }
+            // Sending fails only if the main loop has already stopped.
+            let _ = sender.send(NodeCommand::Stop);
+        };
+        if let Err(error) = std::thread::Builder::new().name("orders".into()).spawn(read) {
+            log::error!("this node cannot read commands: {error}");
+        }
+    }
+    orders
 }
 
 #[cfg(test)]

@@ -1,16 +1,18 @@
-//! `nodewright actors`: looks at the durable actors of a running program, and manages them.
-
-mod store;
+//! `nodewright actors`: inspects and manages the durable actors of a running program, and their database.
 
 use super::CliError;
 use super::cluster_args::{ClusterArgs, connect, unanswered};
 use super::terminal::Terminal;
+use super::values::duration;
 use crate::base::encoding::cbor_to_json;
 use crate::base::error::{CallError, Effect};
 use crate::base::words::counted;
 use crate::node::NodeClient;
-use crate::service::actor::{ParkedMessage, SERVICE_TIMEOUT, ServiceAnswer, ServiceRequest, service_name};
+use crate::service::actor::{
+    ParkedMessage, SERVICE_TIMEOUT, ServiceAnswer, ServiceRequest, StatesHome, StoreOrder, StoreStatus, service_name,
+};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 /// List, read and delete durable actors; manage their parked messages and their database
 #[derive(clap::Args)]
@@ -37,7 +39,7 @@ pub(super) struct Args {
 impl Args {
     pub(super) fn writes(&self) -> bool {
         use ActorsCommand::{List, Parked, Show, Store};
-        !matches!(self.command, List { .. } | Show(_) | Parked(_) | Store(store::StoreCommand::Store(_)))
+        !matches!(self.command, List { .. } | Show(_) | Parked(_) | Store(StoreCommand::Store(_)))
     }
 }
 
@@ -71,7 +73,7 @@ enum ActorsCommand {
     #[command(after_help = "Example:\n  nodewright actors migrate cart")]
     Migrate(Target),
     #[command(flatten)]
-    Store(store::StoreCommand),
+    Store(StoreCommand),
 }
 
 #[derive(clap::Args)]
@@ -118,7 +120,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         ActorsCommand::Retry(OneMessage { target, id }) => unpark(&mut connect(target)?, *id, true),
         ActorsCommand::Drop(OneMessage { target, id }) => unpark(&mut connect(target)?, *id, false),
         ActorsCommand::Migrate(target) => migrate(&mut connect(target)?),
-        ActorsCommand::Store(command) => store::run(command, &mut connect(command.target())?),
+        ActorsCommand::Store(command) => run_store(command, &mut connect(command.target())?),
     };
     terminal.progress_done();
     result
@@ -148,7 +150,7 @@ impl<'a> Remote<'a> {
             return CliError { status: 3, message: error.to_string() };
         }
         let stats = self.client.own_stats().unwrap_or_default();
-        let types = Vec::from_iter(super::node_stats::actor_types(&stats).map(|(name, _)| name));
+        let types = Vec::from_iter(super::cluster_args::actor_types(&stats).map(|(name, _)| name));
         match types.contains(&self.actor) || stats.is_null() {
             true => CliError::failed(error),
             false => CliError::failed(format!(
@@ -268,4 +270,130 @@ fn migrate(remote: &mut Remote<'_>) -> Result<(), CliError> {
         &format!("Migrated {}. None is older than the node's program.", counted(migrated, "state")),
     );
     Ok(())
+}
+
+const POLL: Duration = Duration::from_millis(200);
+/// A move is reported as stuck after so many looks in a row have shown a problem.
+const PROBLEMS_MAX: u32 = 25;
+
+#[derive(clap::Subcommand)]
+enum StoreCommand {
+    /// Show where the states are, and whether the node can use their database
+    #[command(after_help = "Example:\n  nodewright actors store cart")]
+    Store(Target),
+    /// Move the states from the database into the log, or back
+    #[command(after_help = "\
+Calls go on during a move, and the move goes on if this command ends. All hosts need `Actors::store` until the states are in
+the log; their rows in the database are then deleted. The first move to a database needs no command.
+
+Example:
+  nodewright actors move cart --to log")]
+    Move {
+        #[command(flatten)]
+        target: Target,
+        /// Where the states go
+        #[arg(long)]
+        to: Place,
+    },
+    /// Keep new changes in the log for a while, so that a backup of the database fits one of the cluster
+    #[command(after_help = "\
+Pause each type that has a database, and then begin both backups. Calls go on, as long as their changes fit `Actors::stored_bytes`.
+
+Example:
+  nodewright actors pause cart --for 5m && nodewright cluster backup monday.nwc && pg_dump shop > monday.sql
+  nodewright actors pause cart --for 0s")]
+    Pause {
+        #[command(flatten)]
+        target: Target,
+        /// At most 1h; 0s ends the pause
+        #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+        time: Duration,
+    },
+    /// Bind the database to this cluster, after a restore or a recovery
+    #[command(after_help = "\
+A restored or recovered cluster has a new id, and uses the database only after this command. The former cluster is refused
+from then on, so give a trial cluster a copy of the database. The command refuses a database that is older or newer than the log,
+and a restored table that has more or fewer states than its original.
+
+Even with --anyway, an older log never overwrites the rows of a newer database. The command then names these rows.
+
+Example:
+  nodewright actors adopt cart")]
+    Adopt {
+        #[command(flatten)]
+        target: Target,
+        /// Take a database that does not fit; its states may contradict the timers, the stored messages and other states
+        #[arg(long)]
+        anyway: bool,
+    },
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, PartialEq)]
+enum Place {
+    Log,
+    Postgres,
+}
+
+impl StoreCommand {
+    fn target(&self) -> &Target {
+        let (Self::Store(target) | Self::Move { target, .. } | Self::Pause { target, .. } | Self::Adopt { target, .. }) =
+            self;
+        target
+    }
+}
+
+fn run_store(command: &StoreCommand, remote: &mut Remote<'_>) -> Result<(), CliError> {
+    let status = match command {
+        StoreCommand::Store(_) => order(remote, StoreOrder::Look)?,
+        StoreCommand::Move { to: Place::Postgres, .. } => order(remote, StoreOrder::MoveToDatabase)?,
+        StoreCommand::Move { to: Place::Log, .. } => move_to_log(remote)?,
+        StoreCommand::Pause { time, .. } => order(remote, StoreOrder::Pause(*time))?,
+        StoreCommand::Adopt { anyway: false, .. } => order(remote, StoreOrder::Adopt)?,
+        StoreCommand::Adopt { anyway: true, .. } => order(remote, StoreOrder::AdoptAnyway)?,
+    };
+    let StoreStatus { home, states_in_log, paused_for, problem } = status;
+    let (word, place) = match home {
+        StatesHome::Log => ("log", "are in the log"),
+        StatesHome::Database => ("database", "go to the database"),
+        StatesHome::Returning => ("returning", "are on their way to the log"),
+    };
+    let mut text =
+        format!("The states of '{}' {place}. The log holds {}.", remote.actor, counted(states_in_log, "state"));
+    text.extend((!paused_for.is_zero()).then(|| format!(" The pause lasts {} s more.", paused_for.as_secs())));
+    text.extend(problem.iter().map(|problem| format!("\nProblem: {problem}.")));
+    let paused_ms = paused_for.as_millis() as u64;
+    remote.report(
+        &json!({ "home": word, "states_in_log": states_in_log, "paused_ms": paused_ms, "problem": problem }),
+        &text,
+    );
+    match (problem, command) {
+        (None, _) => Ok(()),
+        (Some(_), StoreCommand::Store(_)) => Err(CliError::told()),
+        (Some(_), _) => {
+            Err(CliError { status: 3, message: "the order holds, but waits for the end of that problem".into() })
+        }
+    }
+}
+
+fn order(remote: &mut Remote<'_>, order: StoreOrder) -> Result<StoreStatus, CliError> {
+    match remote.ask(&ServiceRequest::Store(order))? {
+        ServiceAnswer::Store(status) => Ok(status),
+        _ => Err(unreadable()),
+    }
+}
+
+fn move_to_log(remote: &mut Remote<'_>) -> Result<StoreStatus, CliError> {
+    let (mut status, mut problems) = (order(remote, StoreOrder::MoveToLog)?, 0);
+    while status.home == StatesHome::Returning && problems < PROBLEMS_MAX {
+        let pause = if status.paused_for.is_zero() { "" } else { "; waiting for the end of the pause" };
+        remote.terminal.progress(&format!("{} in the log{pause}", counted(status.states_in_log, "state")));
+        std::thread::sleep(POLL);
+        let goes_on = |error: CliError| CliError { status: 3, message: format!("{}. The move goes on", error.message) };
+        status = order(remote, StoreOrder::Look).map_err(goes_on)?;
+        problems = if status.problem.is_some() { problems + 1 } else { 0 };
+    }
+    match status.home {
+        StatesHome::Database => Err(CliError::failed("another order has turned the move back to the database")),
+        _ => Ok(status),
+    }
 }

@@ -1,24 +1,28 @@
-//! `nodewright node`: runs one node and prints its events. The node can also broadcast, and record for a verdict.
+//! `nodewright node`: runs one node and prints its events. The node can also broadcast test messages, and record them
+//! for a verdict.
+//!
+//! Three parties share the [`DemoSession`]: the node's callbacks record deliveries, the [`Broadcaster`] records
+//! broadcasts, and the [`NodeLoop`] on the main thread prints the reports and flushes the records.
 
-mod broadcaster;
-mod orders;
-mod recording;
-
-use super::records::{FLUSH_EVERY, FLUSH_EVERY_IDLE, HistoryRecord};
-use super::report::{NodeReport, ReportEvent};
+use super::node_control::{NodeCommand, NodeReport, ReportEvent};
+use super::records::{
+    self, DeliveryRecord, FLUSH_EVERY, FLUSH_EVERY_IDLE, HistoryRecord, HistoryWriter, PeerState, header,
+};
 use super::serving::{Server, ServerArgs};
 use super::terminal::Terminal;
 use super::values::{duration, rate};
 use super::{CliError, payload, process};
-use crate::node::{MessageType, Node};
+use crate::base::id::Incarnation;
+use crate::node::{Message, MessageType, Node, Running};
 use crate::protocol::delivery::{Delivery, Gap, Guarantee};
 use crate::protocol::election::LeaderElected;
 use crate::protocol::membership::View;
-use broadcaster::Broadcaster;
-use orders::NodeCommand;
-use recording::{DemoSession, Identity};
+use std::hash::{BuildHasher, RandomState};
+use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// Run one node in the foreground; Ctrl-C stops it gracefully
@@ -121,7 +125,7 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
         .map(|interval| Broadcaster::start(running.clone(), session.clone(), demo.delivery, interval, demo.size))
         .transpose()
         .map_err(CliError::failed)?;
-    let orders = orders::listen(args.server.supervised);
+    let orders = super::node_control::listen_for_commands(args.server.supervised);
     let linger_ms = u64::try_from(demo.linger.as_millis()).unwrap_or(u64::MAX);
     let mut host =
         NodeLoop { terminal, json: args.json, session: &session, told, broadcaster, linger_ms, hushed: false };
@@ -282,5 +286,279 @@ impl NodeLoop<'_> {
         }
         self.session.report(ReportEvent::Stopped);
         self.print();
+    }
+}
+
+/// The node's name and recording settings.
+struct Identity {
+    name: String,
+    delivery: Delivery,
+    dir: Option<PathBuf>,
+    /// Whether each delivered message is reported.
+    show_messages: bool,
+}
+
+/// Records, counts and reports the events of a node, across its incarnations.
+struct DemoSession {
+    identity: Identity,
+    started: Instant,
+    /// The incarnation that is being recorded. Needs a lock, because callbacks of the next incarnation may run while
+    /// the broadcaster still writes for the previous one.
+    current: Mutex<Option<Arc<IncarnationLog>>>,
+    /// Time of the last delivery, in milliseconds since `started`.
+    last_delivery: AtomicU64,
+    reports: flume::Sender<ReportEvent>,
+}
+
+/// Records and counters of one incarnation.
+struct IncarnationLog {
+    incarnation: Incarnation,
+    began: Instant,
+    recorder: Option<HistoryWriter>,
+    broadcasts: AtomicU64,
+    delivered: AtomicU64,
+    /// Own broadcasts that were delivered locally or rejected.
+    settled: AtomicU64,
+}
+
+impl DemoSession {
+    fn new(identity: Identity, reports: flume::Sender<ReportEvent>) -> Self {
+        let started = Instant::now();
+        DemoSession { identity, started, current: Mutex::new(None), last_delivery: AtomicU64::new(0), reports }
+    }
+
+    /// The node's name.
+    fn name(&self) -> &str {
+        &self.identity.name
+    }
+
+    /// Returns the milliseconds since the process started.
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Restarts the idle time when broadcasting stops.
+    fn hushed(&self) {
+        self.last_delivery.store(self.now_ms(), Ordering::Relaxed);
+    }
+
+    /// Returns the milliseconds since the last delivery.
+    fn silent_ms(&self) -> u64 {
+        self.now_ms().saturating_sub(self.last_delivery.load(Ordering::Relaxed))
+    }
+
+    /// Callback: records that `incarnation` of this node runs in a cluster with `voters` voters.
+    fn enter(&self, incarnation: Incarnation, voters: usize) {
+        self.chapter(incarnation).append(&HistoryRecord::Voters(u32::try_from(voters).unwrap_or(u32::MAX)));
+    }
+
+    /// Returns the log of `incarnation`, and opens it on first use. For a superseded incarnation, returns the current
+    /// log instead.
+    fn chapter(&self, incarnation: Incarnation) -> Arc<IncarnationLog> {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*current {
+            Some(chapter) if chapter.incarnation >= incarnation => return chapter.clone(),
+            Some(last) => _ = last.flush(self),
+            None => {}
+        }
+        self.report(ReportEvent::Up { incarnation_number: incarnation.number.0 });
+        let chapter = Arc::new(IncarnationLog {
+            incarnation,
+            began: Instant::now(),
+            recorder: self.open(incarnation),
+            broadcasts: AtomicU64::new(0),
+            delivered: AtomicU64::new(0),
+            settled: AtomicU64::new(0),
+        });
+        *current = Some(chapter.clone());
+        chapter
+    }
+
+    /// Returns the log of the current incarnation, if one has started.
+    fn current(&self) -> Option<Arc<IncarnationLog>> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn open(&self, incarnation: Incarnation) -> Option<HistoryWriter> {
+        let Identity { name, delivery, dir, .. } = &self.identity;
+        let path = records::file_of(dir.as_ref()?, name, incarnation);
+        let created = HistoryWriter::create(&path, &header(incarnation, name, *delivery));
+        created.map_err(|error| self.notice(format!("NO RECORDS: {} cannot be written: {error}", path.display()))).ok()
+    }
+
+    /// Callback: records a delivered message.
+    fn delivered(&self, message: &Message) {
+        let Some(id) = message.id() else { return };
+        let chapter = self.chapter(message.receiver());
+        let payload = payload::read(message.body());
+        if self.identity.show_messages {
+            let own = message.origin().node == message.receiver().node;
+            let from = if own { self.name() } else { message.origin_name() }.to_string();
+            let text = payload.map_or_else(|| quoted(message.body()), |(_, n)| format!("message {n}"));
+            self.report(ReportEvent::Received { from, text });
+        }
+        chapter.append(&HistoryRecord::Delivered(DeliveryRecord {
+            origin: id.origin,
+            batch: id.batch,
+            index: id.index,
+            payload,
+        }));
+        chapter.delivered.fetch_add(1, Ordering::Relaxed);
+        if id.origin == message.receiver() {
+            chapter.settled.fetch_add(1, Ordering::Relaxed);
+        }
+        self.last_delivery.store(self.now_ms(), Ordering::Relaxed);
+    }
+
+    /// Callback: records a change of a peer's state, as seen by this incarnation.
+    fn peer(&self, message: &Message) {
+        let standing = match message.message_type() {
+            MessageType::JoinedNode => PeerState::Joined,
+            MessageType::FailedNode => PeerState::Suspected,
+            MessageType::RestoredNode => PeerState::Restored,
+            MessageType::EndedNode if message.body() == b"left" => PeerState::Left,
+            MessageType::EndedNode => PeerState::Ended,
+            _ => return,
+        };
+        // Clients come and go (the container's health check is one).
+        if message.origin().node.is_client() {
+            return;
+        }
+        self.chapter(message.receiver()).append(&HistoryRecord::Peer { incarnation: message.origin(), standing });
+        // The peer may be an earlier incarnation of this node, reported by other nodes.
+        let own = message.origin().node == message.receiver().node;
+        let peer = if own { self.name() } else { message.origin_name() }.to_string();
+        let incarnation_number = message.origin().number.0;
+        self.report(ReportEvent::Peer { peer, incarnation_number, standing });
+    }
+
+    /// Hands a report to the main loop, which prints it.
+    fn report(&self, what: ReportEvent) {
+        // A callback never blocks here, because the records matter more than the reports. Sending fails only at
+        // shutdown, or if the reader of the output is stuck.
+        if self.reports.try_send(what).is_err() {
+            log::warn!("a report was dropped: nobody reads this node's output");
+        }
+    }
+
+    /// Reports a notice to the user.
+    fn notice(&self, text: String) {
+        self.report(ReportEvent::Notice { text });
+    }
+}
+
+/// Maximum number of characters printed per message.
+const SHOWN_MAX: usize = 80;
+
+/// The beginning of a message that another program broadcast.
+fn quoted(body: &[u8]) -> String {
+    let head = &body[..body.len().min(4 * SHOWN_MAX)];
+    let text: String = String::from_utf8_lossy(head).chars().take(SHOWN_MAX).collect();
+    format!("{text:?}")
+}
+
+impl IncarnationLog {
+    /// Records that the next payload is about to be broadcast, and returns its number.
+    fn broadcast(&self) -> u64 {
+        let n = self.broadcasts.fetch_add(1, Ordering::Relaxed) + 1;
+        self.append(&HistoryRecord::Broadcast { n });
+        n
+    }
+
+    /// Records that broadcast `n` was rejected.
+    fn refused(&self, n: u64) {
+        self.append(&HistoryRecord::Refused { n });
+        self.settled.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Appends a record, if recording is enabled.
+    fn append(&self, record: &HistoryRecord) {
+        if let Some(recorder) = &self.recorder {
+            recorder.append(record);
+        }
+    }
+
+    /// Writes buffered records to the file. Returns whether any were written.
+    fn flush(&self, session: &DemoSession) -> bool {
+        match self.recorder.as_ref().map(HistoryWriter::flush) {
+            Some(Ok(any)) => any,
+            Some(Err(error)) => {
+                session.notice(format!("RECORDS ARE INCOMPLETE: {error}"));
+                false
+            }
+            None => false,
+        }
+    }
+
+    /// Returns the numbers of broadcasts, deliveries, and own broadcasts in flight.
+    fn counts(&self) -> (u64, u64, u64) {
+        let broadcasts = self.broadcasts.load(Ordering::Relaxed);
+        let pending = broadcasts.saturating_sub(self.settled.load(Ordering::Relaxed));
+        (broadcasts, self.delivered.load(Ordering::Relaxed), pending)
+    }
+}
+
+/// Broadcasts at a steady rate. Has its own thread, so that a full send window blocks nothing else.
+struct Broadcaster {
+    hushed: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// After a pause or a full window, the node catches up on at most this much time.
+const BACKLOG_MAX: Duration = Duration::from_millis(200);
+
+impl Broadcaster {
+    fn start(
+        running: Running,
+        session: Arc<DemoSession>,
+        delivery: Delivery,
+        interval: Duration,
+        size: usize,
+    ) -> io::Result<Self> {
+        let hushed = Arc::new(AtomicBool::new(false));
+        let told = hushed.clone();
+        // In containers, all nodes have the same process id.
+        let seed = RandomState::new().hash_one(());
+        let pace = move || {
+            // Nodes that start together do not all broadcast at the same moment.
+            let mut due = Instant::now() + interval.mul_f64(fastrand::Rng::with_seed(seed).f64());
+            while !told.load(Ordering::Relaxed) {
+                let now = Instant::now();
+                if now < due {
+                    std::thread::park_timeout(due - now);
+                    continue;
+                }
+                due = due.max(now - BACKLOG_MAX) + interval;
+                broadcast(&running, &session, delivery, size);
+            }
+        };
+        let thread = std::thread::Builder::new().name("broadcaster".into()).spawn(pace)?;
+        Ok(Broadcaster { hushed, thread: Some(thread) })
+    }
+
+    /// Stops broadcasting. The last broadcast may still be blocked by a full window.
+    fn hush(&self) {
+        self.hushed.store(true, Ordering::Relaxed);
+        if let Some(thread) = &self.thread {
+            thread.thread().unpark();
+        }
+    }
+}
+
+impl Drop for Broadcaster {
+    fn drop(&mut self) {
+        self.hush();
+        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
+            log::error!("the broadcaster panicked");
+        }
+    }
+}
+
+fn broadcast(running: &Running, session: &DemoSession, delivery: Delivery, size: usize) {
+    let Some(chapter) = session.current() else { return };
+    let n = chapter.broadcast();
+    if let Err(error) = running.broadcast(delivery, payload::write(chapter.incarnation, n, size).as_slice()) {
+        log::info!("broadcast {n} of {}: {error}", chapter.incarnation);
+        chapter.refused(n);
     }
 }

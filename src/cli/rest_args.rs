@@ -1,8 +1,25 @@
-//! The option `--allow-origin` of all commands that serve the REST API.
+//! The options of all commands that serve the REST API: its limits, and `--allow-origin`.
 
 use super::CliError;
 use crate::service::config::Config;
 use crate::web::AllowedOrigins;
+
+#[derive(clap::Args)]
+pub(super) struct HttpLimitArgs {
+    /// Open HTTP connections, without watches. Default: a quarter of the limit of open files, and at most 4096
+    #[arg(long, value_name = "COUNT")]
+    http_connections: Option<usize>,
+    /// Open watches; one client may have three quarters of them. Default: as for --http-connections
+    #[arg(long, value_name = "COUNT")]
+    http_watches: Option<usize>,
+}
+
+impl HttpLimitArgs {
+    pub(super) fn apply(&self, config: &mut Config) {
+        config.flag("--http-connections", "http.connections", self.http_connections);
+        config.flag("--http-watches", "http.watches", self.http_watches);
+    }
+}
 
 #[derive(clap::Args)]
 pub(super) struct OriginArgs {
