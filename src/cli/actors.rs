@@ -1,7 +1,7 @@
 //! `nodewright actors`: inspects and manages the durable actors of a running program, and their database.
 
 use super::CliError;
-use super::cluster_args::{ClusterArgs, connect, unanswered};
+use super::cluster_args::{ClusterArgs, connect, no_answer_message};
 use super::terminal::Terminal;
 use super::values::duration;
 use crate::base::encoding::cbor_to_json;
@@ -129,7 +129,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
 impl<'a> Remote<'a> {
     fn connect(target: &'a Target, json: bool, terminal: &'a Terminal) -> Result<Self, CliError> {
         let (addresses, security) = target.cluster.locate()?;
-        let no_answer = |error| CliError { status: 4, message: unanswered(&error) };
+        let no_answer = |error| CliError { status: 4, message: no_answer_message(&error) };
         let client = connect(&addresses, &security).map_err(no_answer)?.timeout(2 * SERVICE_TIMEOUT);
         Ok(Remote { client, actor: &target.actor, json, terminal })
     }
@@ -273,7 +273,7 @@ fn migrate(remote: &mut Remote<'_>) -> Result<(), CliError> {
 }
 
 const POLL: Duration = Duration::from_millis(200);
-/// A move is reported as stuck after so many looks in a row have shown a problem.
+/// A move is reported as stuck after so many polls in a row have shown a problem.
 const PROBLEMS_MAX: u32 = 25;
 
 #[derive(clap::Subcommand)]
@@ -368,7 +368,7 @@ fn run_store(command: &StoreCommand, remote: &mut Remote<'_>) -> Result<(), CliE
     );
     match (problem, command) {
         (None, _) => Ok(()),
-        (Some(_), StoreCommand::Store(_)) => Err(CliError::told()),
+        (Some(_), StoreCommand::Store(_)) => Err(CliError::already_reported()),
         (Some(_), _) => {
             Err(CliError { status: 3, message: "the order holds, but waits for the end of that problem".into() })
         }

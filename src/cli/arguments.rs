@@ -2,7 +2,7 @@
 
 use super::CliError;
 use super::escape;
-use super::output_file::{check_output, protect_input, unwritten};
+use super::output_file::{check_output, protect_input, write_error};
 use super::serving::folder_access::credential_files;
 use crate::service::config::with_home;
 use clap::builder::{PathBufValueParser, TypedValueParser};
@@ -18,18 +18,18 @@ pub(super) fn parse<T: Parser>() -> Result<T, CliError> {
     let mut outputs = Vec::new();
     let parsed = command.try_get_matches_from_mut(std::env::args_os()).and_then(|mut matches| {
         check_values(&mut command, &matches)?;
-        sort_paths("", &matches, &mut outputs);
+        classify_paths("", &matches, &mut outputs);
         T::from_arg_matches_mut(&mut matches)
     });
     outputs.iter().try_for_each(|output| check_output(output))?;
     parsed.map_err(with_upgrade_tip).map_err(|error| {
-        let steers = |text: &str| escape::for_terminal(text) != text;
-        // The message quotes the wrong argument as it is.
-        if error.use_stderr() && std::env::args_os().any(|argument| steers(&argument.to_string_lossy())) {
+        let has_control_codes = |text: &str| escape::for_terminal(text) != text;
+        // Clap would print the wrong argument unescaped. Our own error output escapes it.
+        if error.use_stderr() && std::env::args_os().any(|argument| has_control_codes(&argument.to_string_lossy())) {
             return CliError::usage(error.render().to_string().trim_start_matches("error: ").trim_end());
         }
         match error.print() {
-            Err(why) if !error.use_stderr() && why.kind() != ErrorKind::BrokenPipe => unwritten(Path::new("-"), &why),
+            Err(why) if !error.use_stderr() && why.kind() != ErrorKind::BrokenPipe => write_error(Path::new("-"), &why),
             _ => CliError { status: error.exit_code() as u8, message: String::new() },
         }
     })
@@ -53,8 +53,8 @@ fn with_upgrade_tip(mut error: clap::Error) -> clap::Error {
     error
 }
 
-/// Protects each path that names an input of `command`, and appends the others to `outputs`.
-fn sort_paths(command: &str, matches: &ArgMatches, outputs: &mut Vec<PathBuf>) {
+/// Registers each path that names an input of `command` with [`protect_input`], and appends the others to `outputs`.
+fn classify_paths(command: &str, matches: &ArgMatches, outputs: &mut Vec<PathBuf>) {
     for id in matches.ids().map(clap::Id::as_str) {
         // Arguments of other types give an error.
         for path in matches.try_get_many::<PathBuf>(id).ok().flatten().into_iter().flatten() {
@@ -69,7 +69,7 @@ fn sort_paths(command: &str, matches: &ArgMatches, outputs: &mut Vec<PathBuf>) {
         }
     }
     if let Some((name, matches)) = matches.subcommand() {
-        sort_paths(name, matches, outputs);
+        classify_paths(name, matches, outputs);
     }
 }
 

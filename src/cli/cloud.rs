@@ -202,7 +202,8 @@ pub(super) fn how_to_join(invitation: &Invitation, people: u32) -> String {
     )
 }
 
-/// Nobody can join a circle without its invitation, so a second attempt does no harm.
+/// Converts an error of creating a circle. After an unknown outcome, a retry is safe: nobody can join a circle whose
+/// invitation is lost.
 fn no_circle(error: SharingError) -> CliError {
     match error {
         SharingError::Unknown => CliError {
@@ -221,7 +222,8 @@ fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let mut cloud = LocalCloud::open(&args.dir, args.nodes, args.base_port)?;
     cloud.local.allow_origins(&origins);
     cloud.start_nodes(&report)?;
-    // Before the circle: its invitation can be printed only once.
+    // Start S3 before the circle is created. A failure afterwards would lose the invitation, which can be printed only
+    // once.
     #[cfg(feature = "s3")]
     let s3 = args.s3.start(std::net::Ipv4Addr::LOCALHOST.into(), cloud.addresses(), cloud.local.token_file())?;
     let invitation = cloud.first_circle(args.invitation.people, args.invitation.valid_for)?;

@@ -48,7 +48,8 @@ impl ClusterArgs {
         Ok((addresses, security_of(self.secret_file().as_deref())?))
     }
 
-    /// Reads the secret again, because it may have been rotated. A pipe can be read only once.
+    /// Reads the secret again, because it may have been rotated. Returns `None` if it came from a pipe, which can be
+    /// read only once.
     pub(super) fn present_security(&self) -> Option<Security> {
         security_of(Some(&self.secret_file().filter(|file| file.is_file())?)).ok()
     }
@@ -68,7 +69,7 @@ pub(super) fn security_of(secret_file: Option<&Path>) -> Result<Security, CliErr
     ClientLink::credentials(ClusterSecret::load(path).map_err(CliError::usage)?).map_err(CliError::failed)
 }
 
-/// Returns one address for each node. A name stays as it is, unless it has several nodes.
+/// Returns one address for each node. A host name that resolves to several nodes is expanded; any other stays as it is.
 pub(super) fn each_node(addresses: &[String]) -> impl Iterator<Item = String> {
     addresses.iter().flat_map(|address| match address.to_socket_addrs().map(Vec::from_iter) {
         Ok(nodes) if are_several_nodes(&nodes) => Vec::from_iter(nodes.iter().map(ToString::to_string)),
@@ -76,7 +77,8 @@ pub(super) fn each_node(addresses: &[String]) -> impl Iterator<Item = String> {
     })
 }
 
-/// Connects to the first node that answers. If that one is removed or cut off, any better node is taken.
+/// Connects to the first node that answers. If that node has been removed or reaches no majority, prefers another one
+/// that does.
 pub(super) fn connect(addresses: &[String], security: &Security) -> Result<NodeClient, CallError> {
     let lacks_majority = |client: &mut NodeClient| {
         client.overview().map(|it| match it.verdict.situation {
@@ -94,7 +96,7 @@ pub(super) fn connect(addresses: &[String], security: &Security) -> Result<NodeC
     Ok(better.next().unwrap_or(first))
 }
 
-pub(super) fn unanswered(error: &CallError) -> String {
+pub(super) fn no_answer_message(error: &CallError) -> String {
     format!(
         "no node answers: {error}. Start the cluster, or check --dir, --at and --secret-file. --at takes the address of --listen, not of --http"
     )

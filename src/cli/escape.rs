@@ -7,19 +7,19 @@ use std::fmt::Write;
 #[cfg(any(feature = "http", feature = "ring"))]
 const FORMULA_STARTS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
 
-/// Replaces the characters that steer a terminal or reverse the direction of text. Line breaks and tabs stay.
+/// Replaces control characters, and those that reverse the direction of text. Line breaks and tabs stay.
 ///
 /// The replacement has the form `\u001b`, so JSON keeps its meaning.
 pub(super) fn for_terminal(text: &str) -> Cow<'_, str> {
-    let steers = |c: char| {
+    let is_dangerous = |c: char| {
         c.is_control() && !matches!(c, '\n' | '\t') || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
-    if !text.contains(steers) {
+    if !text.contains(is_dangerous) {
         return text.into();
     }
     let mut shown = String::with_capacity(text.len() + 16);
     for c in text.replace("\r\n", "\n").chars() {
-        match steers(c) {
+        match is_dangerous(c) {
             true => _ = write!(shown, "\\u{:04x}", u32::from(c)),
             false => shown.push(c),
         }
@@ -44,7 +44,8 @@ pub(super) fn from_spreadsheet(cell: &str) -> Option<&str> {
     cell.strip_prefix('\'').filter(|text| is_formula(text))
 }
 
-/// Apostrophes are skipped, so that a text with an apostrophe of its own gets a second one, and keeps the first.
+/// Returns whether `text` starts like a formula. Leading apostrophes are skipped: a text such as `'=1` then gets a
+/// second one in an export, and keeps its own in an import.
 #[cfg(any(feature = "http", feature = "ring"))]
 fn is_formula(text: &str) -> bool {
     text.trim_start_matches(['\'', ' ']).starts_with(FORMULA_STARTS)

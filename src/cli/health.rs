@@ -67,7 +67,7 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             ),
             Err(why) => terminal.json(&json!({ "healthy": false, "why": why })),
         }
-        return asked.map(drop).map_err(|_| CliError::told());
+        return asked.map(drop).map_err(|_| CliError::already_reported());
     }
     let node = args.dir.as_ref().map_or(address, |dir| format!("the node in {}", dir.display()));
     let stats = asked.map_err(|why| CliError::failed(format!("{node} is not healthy: {why}")))?;

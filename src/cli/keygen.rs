@@ -1,7 +1,7 @@
 //! `nodewright keygen`: the cluster's secret, a node's key pair, and the clients' token.
 
 use super::CliError;
-use super::output_file::{Destination, unwritten};
+use super::output_file::{Destination, write_error};
 use super::terminal::Terminal;
 use crate::node::credentials;
 use crate::runtime::transport::keys::{self, ClusterSecret, KeyPair};
@@ -60,32 +60,32 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         let secret = ClusterSecret::generate().map_err(CliError::usage)?;
         match destination {
             Destination::File(file) => secret.create(&file).map_err(CliError::usage)?,
-            Destination::Stream(mut out) => writeln!(out, "{secret}").map_err(|error| unwritten(&path, &error))?,
+            Destination::Stream(mut out) => writeln!(out, "{secret}").map_err(|error| write_error(&path, &error))?,
         }
-        tell(terminal, args.json, "secret", &path, None);
+        report(terminal, args.json, "secret", &path, None);
     }
     if let Some((path, destination)) = key {
         let pair = KeyPair::generate().map_err(CliError::usage)?;
         match destination {
             Destination::File(file) => pair.create(&file).map_err(CliError::usage)?,
             Destination::Stream(mut out) => {
-                writeln!(out, "{}", pair.private_line()).map_err(|error| unwritten(&path, &error))?;
+                writeln!(out, "{}", pair.private_line()).map_err(|error| write_error(&path, &error))?;
             }
         }
-        tell(terminal, args.json, "key", &path, Some(pair.public().to_string()));
+        report(terminal, args.json, "key", &path, Some(pair.public().to_string()));
     }
     if let Some((path, destination)) = token {
         let token = credentials::new_token().map_err(CliError::usage)?;
         match destination {
             Destination::File(file) => keys::create(&file, &token).map_err(CliError::usage)?,
-            Destination::Stream(mut out) => writeln!(out, "{token}").map_err(|error| unwritten(&path, &error))?,
+            Destination::Stream(mut out) => writeln!(out, "{token}").map_err(|error| write_error(&path, &error))?,
         }
-        tell(terminal, args.json, "token", &path, None);
+        report(terminal, args.json, "token", &path, None);
     }
     Ok(())
 }
 
-fn tell(terminal: &Terminal, json: bool, what: &str, path: &Path, public: Option<String>) {
+fn report(terminal: &Terminal, json: bool, what: &str, path: &Path, public: Option<String>) {
     let path = path.display().to_string();
     match (json, public) {
         (true, None) => terminal.json(&serde_json::json!({ what: path })),

@@ -128,7 +128,7 @@ impl Target {
 
     fn ask_cluster(&self, request: &LevelRequest) -> Result<LevelStatus, CliError> {
         let (addresses, security) = self.cluster.locate()?;
-        let no_answer = |error| CliError { status: 4, message: super::cluster_args::unanswered(&error) };
+        let no_answer = |error| CliError { status: 4, message: super::cluster_args::no_answer_message(&error) };
         let mut client = connect(&addresses, &security).map_err(no_answer)?.timeout(self.timeout);
         client.request_level(request).map_err(failed)
     }
@@ -145,12 +145,14 @@ impl Target {
             }
             node.start().map_err(|error| use_at(error.to_string()))
         };
-        // The first look changes nothing. The directory of a larger cluster must not record this process's limits.
+        // Open the directory read-only first. If it belongs to a larger cluster, it must not record the limits of this
+        // process.
         let node = open(true)?;
         let status = node.call(LevelRequest::ReadLatest, self.timeout);
         node.stop();
         let status = status.map_err(|why| use_at(format!("{} cannot be opened alone: {why}", dir.display())))?;
-        // The default budget would decide the old entries for good, and its results may be new ones.
+        // Version 0.1.0 did not record its memory limit. Replaying its log under the default limit could accept or
+        // refuse other writes than it did, and a raise would make these results permanent.
         if !records_limits(&dir.join(log::NAME)) && !matches!(request, LevelRequest::Raise { accept_limits: true }) {
             return Err(CliError::failed(format!(
                 "version 0.1.0 has not recorded the memory budget of {} (nothing was done): first start the node once \

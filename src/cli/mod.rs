@@ -235,7 +235,7 @@ pub fn main() -> ExitCode {
             CliCommand::Run(args) => ring::ouroboros_compat::run(&args, terminal),
         }?;
         match terminal.error().filter(|_| promises_effect) {
-            Some(error) => Err(CliError { status: UNREPORTED, ..unwritten(error, "changes were made as usual") }),
+            Some(error) => Err(CliError { status: UNREPORTED, ..write_error(error, "changes were made as usual") }),
             None => Ok(()),
         }
     })
@@ -253,7 +253,7 @@ pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode 
     process::raise_file_limit();
     let terminal = Terminal::new();
     // Some commands write local files, although they change no data of a cluster.
-    let failed = |error: &std::io::Error| unwritten(error, "the command has run as usual");
+    let failed = |error: &std::io::Error| write_error(error, "the command has run as usual");
     match command(&terminal).and_then(|()| terminal.error().map(failed).map_or(Ok(()), Err)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -268,7 +268,7 @@ fn warn_of_sent_change() {
         .complain("interrupted: a change that was already sent may still be done. Look before you repeat it");
 }
 
-fn unwritten(error: &std::io::Error, effect: &str) -> CliError {
+fn write_error(error: &std::io::Error, effect: &str) -> CliError {
     CliError::failed(format!("cannot write standard output: {error}. The output is incomplete; {effect}"))
 }
 
@@ -319,7 +319,7 @@ impl CliError {
     }
 
     /// The command failed and has already printed the reason.
-    pub fn told() -> Self {
+    pub fn already_reported() -> Self {
         CliError { status: 1, message: String::new() }
     }
 }

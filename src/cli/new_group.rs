@@ -9,8 +9,9 @@ use std::time::UNIX_EPOCH;
 /// More entries than a cluster is assumed to have taken after its backup.
 pub(super) const LOST_ENTRIES_MAX: u64 = 1 << 36;
 
-/// Returns a new group whose indexes lie above those of every earlier one: no log takes an entry each microsecond.
-/// JavaScript's numbers hold such indexes exactly until the year 2255.
+/// Returns a new Raft group whose first index is the present time in microseconds. No log takes an entry each
+/// microsecond, so that lies above the indexes of every earlier group. JavaScript's numbers hold such indexes exactly
+/// until the year 2255.
 ///
 /// A wrong clock may have put an earlier group ahead of today. The new one then begins far above `last`, the highest
 /// known index.

@@ -113,9 +113,9 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
         dir: demo.record.clone(),
         show_messages: demo.shows_messages(),
     };
-    let (reports, told) = flume::bounded(REPORTS_MAX);
+    let (reports, reported) = flume::bounded(REPORTS_MAX);
     let session = Arc::new(DemoSession::new(identity, reports));
-    watch(&mut server.node, &session, demo.delivery);
+    register_callbacks(&mut server.node, &session, demo.delivery);
     let running = server.start()?;
     if let Some(url) = super::serving::page_login(&running) {
         session.report(ReportEvent::Page { url });
@@ -125,11 +125,18 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
         .map(|interval| Broadcaster::start(running.clone(), session.clone(), demo.delivery, interval, demo.size))
         .transpose()
         .map_err(CliError::failed)?;
-    let orders = super::node_control::listen_for_commands(args.server.supervised);
+    let commands = super::node_control::listen_for_commands(args.server.supervised);
     let linger_ms = u64::try_from(demo.linger.as_millis()).unwrap_or(u64::MAX);
-    let mut host =
-        NodeLoop { terminal, json: args.json, session: &session, told, broadcaster, linger_ms, hushed: false };
-    host.run(&orders);
+    let mut host = NodeLoop {
+        terminal,
+        json: args.json,
+        session: &session,
+        reported,
+        broadcaster,
+        linger_ms,
+        has_stopped_broadcasting: false,
+    };
+    host.run(&commands);
     running.stop();
     host.end();
     Ok(())
@@ -139,7 +146,7 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
 const REPORTS_MAX: usize = 4096;
 
 /// Registers the session's callbacks.
-fn watch(node: &mut Node, session: &Arc<DemoSession>, delivery: Delivery) {
+fn register_callbacks(node: &mut Node, session: &Arc<DemoSession>, delivery: Delivery) {
     let (entered, id) = (session.clone(), node.own_id());
     node.has_delivery(delivery).on_event(move |view: &View| {
         let own = view.voters.iter().chain(&view.observers).find(|member| member.incarnation.node == id);
@@ -159,9 +166,11 @@ fn watch(node: &mut Node, session: &Arc<DemoSession>, delivery: Delivery) {
     });
     let recorded = session.clone();
     node.on_receive_message(message_type(delivery), move |message| recorded.delivered(&message));
-    for news in [MessageType::JoinedNode, MessageType::FailedNode, MessageType::RestoredNode, MessageType::EndedNode] {
+    for peer_event in
+        [MessageType::JoinedNode, MessageType::FailedNode, MessageType::RestoredNode, MessageType::EndedNode]
+    {
         let session = session.clone();
-        node.on_receive_message(news, move |message| session.peer(&message));
+        node.on_receive_message(peer_event, move |message| session.peer(&message));
     }
 }
 
@@ -180,10 +189,10 @@ struct NodeLoop<'a> {
     terminal: &'a Terminal,
     json: bool,
     session: &'a Arc<DemoSession>,
-    told: flume::Receiver<ReportEvent>,
+    reported: flume::Receiver<ReportEvent>,
     broadcaster: Option<Broadcaster>,
     linger_ms: u64,
-    hushed: bool,
+    has_stopped_broadcasting: bool,
 }
 
 /// Interval at which a node reports its progress and samples its resource usage.
@@ -194,21 +203,21 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(45);
 const DRAIN_NOTICE_AFTER: Duration = Duration::from_secs(3);
 
 impl NodeLoop<'_> {
-    fn run(&mut self, orders: &flume::Receiver<NodeCommand>) {
+    fn run(&mut self, commands: &flume::Receiver<NodeCommand>) {
         let mut random = fastrand::Rng::with_seed(u64::from(std::process::id()));
         let mut status_at = Instant::now();
         let (mut stop_by, mut notice_at) = (None, None);
         let mut quiet = false;
         let mut flush_after = FLUSH_EVERY;
         loop {
-            match orders.recv_deadline(Instant::now() + flush_after) {
+            match commands.recv_deadline(Instant::now() + flush_after) {
                 Ok(NodeCommand::Stop) if stop_by.is_some() => return,
                 Ok(NodeCommand::Stop) => {
-                    self.hush();
+                    self.stop_broadcasting();
                     stop_by = Some(Instant::now() + DRAIN_TIMEOUT);
                     notice_at = Some(Instant::now() + DRAIN_NOTICE_AFTER);
                 }
-                Ok(NodeCommand::Hush) => self.hush(),
+                Ok(NodeCommand::StopBroadcasting) => self.stop_broadcasting(),
                 Ok(NodeCommand::Cut) => match process::cut_connections(&mut random) {
                     Ok(cut) => self.session.notice(format!("cut {cut} connections")),
                     Err(error) => self.session.notice(format!("cannot cut connections: {error}")),
@@ -221,10 +230,10 @@ impl NodeLoop<'_> {
                 self.status();
             }
             self.print();
-            let Some(chapter) = self.session.current() else { continue };
-            flush_after = if chapter.flush(self.session) { FLUSH_EVERY } else { FLUSH_EVERY_IDLE };
-            let (broadcasts, delivered, pending) = chapter.counts();
-            if !quiet && self.hushed && pending == 0 && self.session.silent_ms() >= self.linger_ms {
+            let Some(history) = self.session.current() else { continue };
+            flush_after = if history.flush(self.session) { FLUSH_EVERY } else { FLUSH_EVERY_IDLE };
+            let (broadcasts, delivered, pending) = history.counts();
+            if !quiet && self.has_stopped_broadcasting && pending == 0 && self.session.silent_ms() >= self.linger_ms {
                 quiet = true;
                 self.session.report(ReportEvent::Quiet { broadcasts, delivered });
             }
@@ -241,27 +250,27 @@ impl NodeLoop<'_> {
     }
 
     /// Stops broadcasting and restarts the linger time.
-    fn hush(&mut self) {
-        if !std::mem::replace(&mut self.hushed, true) {
-            self.session.hushed();
+    fn stop_broadcasting(&mut self) {
+        if !std::mem::replace(&mut self.has_stopped_broadcasting, true) {
+            self.session.restart_idle_time();
             if let Some(broadcaster) = &self.broadcaster {
-                broadcaster.hush();
+                broadcaster.stop_broadcasting();
             }
         }
     }
 
     fn status(&self) {
-        let Some(chapter) = self.session.current() else { return };
-        match process::sample(chapter.began) {
-            Ok(sample) => chapter.append(&HistoryRecord::Sample(sample)),
+        let Some(history) = self.session.current() else { return };
+        match process::sample(history.began) {
+            Ok(sample) => history.append(&HistoryRecord::Sample(sample)),
             Err(error) => log::warn!("cannot sample this process: {error}"),
         }
-        let (broadcasts, delivered, pending) = chapter.counts();
+        let (broadcasts, delivered, pending) = history.counts();
         self.session.report(ReportEvent::Status { broadcasts, delivered, pending });
     }
 
     fn print(&self) {
-        for what in self.told.try_iter() {
+        for what in self.reported.try_iter() {
             let report = NodeReport { node: self.session.name().to_string(), at_ms: self.session.now_ms(), what };
             match &report.what {
                 _ if self.json => self.terminal.json(&report),
@@ -280,9 +289,9 @@ impl NodeLoop<'_> {
     fn end(mut self) {
         drop(self.broadcaster.take());
         self.status();
-        if let Some(chapter) = self.session.current() {
-            chapter.append(&HistoryRecord::End);
-            chapter.flush(self.session);
+        if let Some(history) = self.session.current() {
+            history.append(&HistoryRecord::End);
+            history.flush(self.session);
         }
         self.session.report(ReportEvent::Stopped);
         self.print();
@@ -338,7 +347,7 @@ impl DemoSession {
     }
 
     /// Restarts the idle time when broadcasting stops.
-    fn hushed(&self) {
+    fn restart_idle_time(&self) {
         self.last_delivery.store(self.now_ms(), Ordering::Relaxed);
     }
 
@@ -349,20 +358,20 @@ impl DemoSession {
 
     /// Callback: records that `incarnation` of this node runs in a cluster with `voters` voters.
     fn enter(&self, incarnation: Incarnation, voters: usize) {
-        self.chapter(incarnation).append(&HistoryRecord::Voters(u32::try_from(voters).unwrap_or(u32::MAX)));
+        self.history_of(incarnation).append(&HistoryRecord::Voters(u32::try_from(voters).unwrap_or(u32::MAX)));
     }
 
     /// Returns the log of `incarnation`, and opens it on first use. For a superseded incarnation, returns the current
     /// log instead.
-    fn chapter(&self, incarnation: Incarnation) -> Arc<IncarnationLog> {
+    fn history_of(&self, incarnation: Incarnation) -> Arc<IncarnationLog> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         match &*current {
-            Some(chapter) if chapter.incarnation >= incarnation => return chapter.clone(),
+            Some(history) if history.incarnation >= incarnation => return history.clone(),
             Some(last) => _ = last.flush(self),
             None => {}
         }
         self.report(ReportEvent::Up { incarnation_number: incarnation.number.0 });
-        let chapter = Arc::new(IncarnationLog {
+        let history = Arc::new(IncarnationLog {
             incarnation,
             began: Instant::now(),
             recorder: self.open(incarnation),
@@ -370,8 +379,8 @@ impl DemoSession {
             delivered: AtomicU64::new(0),
             settled: AtomicU64::new(0),
         });
-        *current = Some(chapter.clone());
-        chapter
+        *current = Some(history.clone());
+        history
     }
 
     /// Returns the log of the current incarnation, if one has started.
@@ -389,7 +398,7 @@ impl DemoSession {
     /// Callback: records a delivered message.
     fn delivered(&self, message: &Message) {
         let Some(id) = message.id() else { return };
-        let chapter = self.chapter(message.receiver());
+        let history = self.history_of(message.receiver());
         let payload = payload::read(message.body());
         if self.identity.show_messages {
             let own = message.origin().node == message.receiver().node;
@@ -397,15 +406,15 @@ impl DemoSession {
             let text = payload.map_or_else(|| quoted(message.body()), |(_, n)| format!("message {n}"));
             self.report(ReportEvent::Received { from, text });
         }
-        chapter.append(&HistoryRecord::Delivered(DeliveryRecord {
+        history.append(&HistoryRecord::Delivered(DeliveryRecord {
             origin: id.origin,
             batch: id.batch,
             index: id.index,
             payload,
         }));
-        chapter.delivered.fetch_add(1, Ordering::Relaxed);
+        history.delivered.fetch_add(1, Ordering::Relaxed);
         if id.origin == message.receiver() {
-            chapter.settled.fetch_add(1, Ordering::Relaxed);
+            history.settled.fetch_add(1, Ordering::Relaxed);
         }
         self.last_delivery.store(self.now_ms(), Ordering::Relaxed);
     }
@@ -424,7 +433,7 @@ impl DemoSession {
         if message.origin().node.is_client() {
             return;
         }
-        self.chapter(message.receiver()).append(&HistoryRecord::Peer { incarnation: message.origin(), standing });
+        self.history_of(message.receiver()).append(&HistoryRecord::Peer { incarnation: message.origin(), standing });
         // The peer may be an earlier incarnation of this node, reported by other nodes.
         let own = message.origin().node == message.receiver().node;
         let peer = if own { self.name() } else { message.origin_name() }.to_string();
@@ -500,7 +509,7 @@ impl IncarnationLog {
 
 /// Broadcasts at a steady rate. Has its own thread, so that a full send window blocks nothing else.
 struct Broadcaster {
-    hushed: Arc<AtomicBool>,
+    has_stopped_broadcasting: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -515,14 +524,14 @@ impl Broadcaster {
         interval: Duration,
         size: usize,
     ) -> io::Result<Self> {
-        let hushed = Arc::new(AtomicBool::new(false));
-        let told = hushed.clone();
+        let has_stopped_broadcasting = Arc::new(AtomicBool::new(false));
+        let is_stopped = has_stopped_broadcasting.clone();
         // In containers, all nodes have the same process id.
         let seed = RandomState::new().hash_one(());
         let pace = move || {
             // Nodes that start together do not all broadcast at the same moment.
             let mut due = Instant::now() + interval.mul_f64(fastrand::Rng::with_seed(seed).f64());
-            while !told.load(Ordering::Relaxed) {
+            while !is_stopped.load(Ordering::Relaxed) {
                 let now = Instant::now();
                 if now < due {
                     std::thread::park_timeout(due - now);
@@ -533,12 +542,12 @@ impl Broadcaster {
             }
         };
         let thread = std::thread::Builder::new().name("broadcaster".into()).spawn(pace)?;
-        Ok(Broadcaster { hushed, thread: Some(thread) })
+        Ok(Broadcaster { has_stopped_broadcasting, thread: Some(thread) })
     }
 
     /// Stops broadcasting. The last broadcast may still be blocked by a full window.
-    fn hush(&self) {
-        self.hushed.store(true, Ordering::Relaxed);
+    fn stop_broadcasting(&self) {
+        self.has_stopped_broadcasting.store(true, Ordering::Relaxed);
         if let Some(thread) = &self.thread {
             thread.thread().unpark();
         }
@@ -547,7 +556,7 @@ impl Broadcaster {
 
 impl Drop for Broadcaster {
     fn drop(&mut self) {
-        self.hush();
+        self.stop_broadcasting();
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
             log::error!("the broadcaster panicked");
         }
@@ -555,10 +564,10 @@ impl Drop for Broadcaster {
 }
 
 fn broadcast(running: &Running, session: &DemoSession, delivery: Delivery, size: usize) {
-    let Some(chapter) = session.current() else { return };
-    let n = chapter.broadcast();
-    if let Err(error) = running.broadcast(delivery, payload::write(chapter.incarnation, n, size).as_slice()) {
-        log::info!("broadcast {n} of {}: {error}", chapter.incarnation);
-        chapter.refused(n);
+    let Some(history) = session.current() else { return };
+    let n = history.broadcast();
+    if let Err(error) = running.broadcast(delivery, payload::write(history.incarnation, n, size).as_slice()) {
+        log::info!("broadcast {n} of {}: {error}", history.incarnation);
+        history.refused(n);
     }
 }

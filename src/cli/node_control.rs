@@ -131,7 +131,7 @@ pub(crate) fn seconds(ms: u64) -> String {
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub(super) enum NodeCommand {
     /// Stop broadcasting.
-    Hush,
+    StopBroadcasting,
     /// Stop when no messages are in flight. A second `Stop` takes effect immediately.
     Stop,
     /// Cut connections at random.
@@ -139,12 +139,12 @@ pub(super) enum NodeCommand {
 }
 
 impl NodeCommand {
-    const ALL: [NodeCommand; 3] = [NodeCommand::Hush, NodeCommand::Stop, NodeCommand::Cut];
+    const ALL: [NodeCommand; 3] = [NodeCommand::StopBroadcasting, NodeCommand::Stop, NodeCommand::Cut];
 
     /// Returns the line that stands for this command.
     pub(super) fn line(self) -> &'static str {
         match self {
-            NodeCommand::Hush => "hush",
+            NodeCommand::StopBroadcasting => "hush",
             NodeCommand::Stop => "stop",
             NodeCommand::Cut => "cut",
         }
@@ -152,11 +152,11 @@ impl NodeCommand {
 }
 
 /// Capacity of the command queue. A full queue blocks the sender.
-const ORDERS_MAX: usize = 64;
+const COMMANDS_MAX: usize = 64;
 
 /// Starts listening for commands. If `supervised`, the end of standard input means `Stop`.
 pub(super) fn listen_for_commands(supervised: bool) -> flume::Receiver<NodeCommand> {
-    let (sender, orders) = flume::bounded(ORDERS_MAX);
+    let (sender, commands) = flume::bounded(COMMANDS_MAX);
     let interrupt = sender.clone();
     let handled = on_stop_signal(move || {
         // A full queue is assumed to contain a `Stop` already.
@@ -168,22 +168,22 @@ pub(super) fn listen_for_commands(supervised: bool) -> flume::Receiver<NodeComma
     if supervised {
         let read = move || {
             for line in std::io::stdin().lock().lines().map_while(Result::ok) {
-                let Some(order) = NodeCommand::ALL.into_iter().find(|it| it.line() == line) else {
+                let Some(command) = NodeCommand::ALL.into_iter().find(|it| it.line() == line) else {
                     log::warn!("unknown command '{line}'");
                     continue;
                 };
-                if sender.send(order).is_err() {
+                if sender.send(command).is_err() {
                     return;
                 }
             }
             // Sending fails only if the main loop has already stopped.
             let _ = sender.send(NodeCommand::Stop);
         };
-        if let Err(error) = std::thread::Builder::new().name("orders".into()).spawn(read) {
+        if let Err(error) = std::thread::Builder::new().name("commands".into()).spawn(read) {
             log::error!("this node cannot read commands: {error}");
         }
     }
-    orders
+    commands
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ fn metadata_of(stream: impl AsFd) -> io::Result<Metadata> {
     File::from(stream.as_fd().try_clone_to_owned()?).metadata()
 }
 
-/// What stands behind the path that the user has named.
+/// The kind of output that a path of the user names.
 pub(super) enum Destination {
     /// Standard output, a device, a pipe or an open descriptor such as `/dev/fd/3`. A rename would destroy it.
     Stream(File),
@@ -89,7 +89,8 @@ impl Destination {
     }
 }
 
-/// A device does not count: with a result and a report in the null device, nobody wants the report elsewhere.
+/// Returns whether `target` is standard output. A character device never is: if both the result and the report go to
+/// `/dev/null`, the report should not move to standard error.
 fn is_stdout(target: &Metadata) -> bool {
     let out = metadata_of(io::stdout());
     !target.file_type().is_char_device() && out.is_ok_and(|out| (out.dev(), out.ino()) == (target.dev(), target.ino()))
@@ -134,9 +135,11 @@ pub(super) fn publish(file: &File, partial: &Path, path: &Path) -> io::Result<()
     if let Ok(replaced) = fs::metadata(path) {
         let _ = fchown(file, Some(replaced.uid()), Some(replaced.gid()))
             .or_else(|_| fchown(file, None, Some(replaced.gid())));
-        // Other bytes must not run with the rights of the owner. Some file systems have no permissions.
+        // Drop the setuid and setgid bits: the new content must not run with the owner's rights. A failure is ignored,
+        // because some file systems have no permissions.
         let _ = file.set_permissions(Permissions::from_mode(replaced.mode() & 0o777));
-        // With an access list, the group's bits are only its upper limit, and alone they would open the file.
+        // Copy the ACL, too. In a file with an ACL, the group bits are only its mask; without the ACL, they would grant
+        // access to the whole group.
         let mut list: Vec<u8> = vec![0; ACCESS_LIST_BYTES_MAX];
         if let Ok(length) = rustix::fs::getxattr(path, ACCESS_LIST, &mut list[..]) {
             rustix::fs::fsetxattr(file, ACCESS_LIST, &list[..length], rustix::fs::XattrFlags::empty())?;
@@ -156,7 +159,7 @@ pub(super) fn publish(file: &File, partial: &Path, path: &Path) -> io::Result<()
 }
 
 /// Returns the error for a result that was not written to `path`. A closed pipe ends the command without a message.
-pub(super) fn unwritten(path: &Path, error: &io::Error) -> CliError {
+pub(super) fn write_error(path: &Path, error: &io::Error) -> CliError {
     let name = if path.as_os_str() == "-" { "standard output".into() } else { path.to_string_lossy() };
     match error.kind() {
         ErrorKind::BrokenPipe => CliError { status: CLOSED_PIPE, message: String::new() },
@@ -262,7 +265,7 @@ impl Drop for OutputFile {
     }
 }
 
-/// Syncs `file`, which is open at `partial`, and moves it to `path`. An equal file there counts as success.
+/// Like [`publish`], but replaces no file. If `path` already has the same content, that counts as success.
 #[cfg(any(feature = "ring", feature = "stego"))]
 pub(super) fn publish_new(file: &File, partial: &Path, path: &Path) -> io::Result<()> {
     file.sync_all()?;
@@ -274,7 +277,7 @@ pub(super) fn publish_new(file: &File, partial: &Path, path: &Path) -> io::Resul
     is_equal.then_some(()).ok_or_else(|| io::Error::other("another file has taken this name meanwhile, and stays"))
 }
 
-/// Like [`publish_new`], but gives way to any file. Returns `path`, or a name such as `a.2.png` beside it.
+/// Like [`publish_new`], but if `path` is taken, chooses a name such as `a.2.png` beside it. Returns the name.
 #[cfg(any(feature = "stego_service", feature = "cloud"))]
 pub(super) fn publish_beside(file: &File, partial: &Path, path: &Path) -> io::Result<std::path::PathBuf> {
     file.sync_all()?;
@@ -294,7 +297,7 @@ fn hash(path: &Path) -> Option<blake3::Hash> {
 
 fn move_if_free(from: &Path, to: &Path) -> io::Result<bool> {
     let moved = match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
-        // Some file systems lack the flag. An empty file then holds the name.
+        // Some file systems lack the flag. Then claim the name with an empty file first, and rename over that.
         Err(Errno::INVAL | Errno::NOSYS) => File::create_new(to).and_then(|_| fs::rename(from, to)),
         renamed => renamed.map_err(io::Error::from),
     };

@@ -1,4 +1,4 @@
-//! Files for unfinished work. They never replace another file.
+//! Temporary files. Creating one never replaces an existing file.
 
 use rustix::fs::{AtFlags, CWD};
 use std::ffi::OsStr;

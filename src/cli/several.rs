@@ -5,7 +5,8 @@ use crate::base::words::counted;
 
 /// The exit status of a request that may have been done.
 const UNKNOWN: u8 = 3;
-/// The exit status if no node answers. Each further item would wait as long, in vain.
+/// The exit status if no node answers. The command then stops, because each further item would wait for the same
+/// timeout.
 const UNREACHABLE: u8 = 4;
 
 /// The outcomes of the items of one command.
@@ -18,12 +19,12 @@ pub(super) struct Outcomes {
     unknown: usize,
     /// The exit status so far: that of the first failure, unless an outcome is unknown.
     status: u8,
-    is_hopeless: bool,
+    must_stop: bool,
 }
 
 impl Outcomes {
     pub(super) fn new(total: usize, noun: &'static str) -> Self {
-        Outcomes { noun, total, done: 0, failed: 0, unknown: 0, status: 0, is_hopeless: false }
+        Outcomes { noun, total, done: 0, failed: 0, unknown: 0, status: 0, must_stop: false }
     }
 
     /// Counts the outcome for the item `name`. Returns the outcome, with an error that names the item.
@@ -34,19 +35,19 @@ impl Outcomes {
             if self.status == 0 || status == UNKNOWN {
                 self.status = status;
             }
-            self.is_hopeless = status == UNREACHABLE;
+            self.must_stop = status == UNREACHABLE;
             let is_clear = message.is_empty() || message.contains(name);
             CliError { status, message: if is_clear { message } else { format!("{name}: {message}") } }
         })
     }
 
     /// Returns whether the next item is worth a try.
-    pub(super) fn may_go_on(&self) -> bool {
-        !self.is_hopeless
+    pub(super) fn should_continue(&self) -> bool {
+        !self.must_stop
     }
 
     /// Returns a sentence such as "2 of 5 files stored, 1 failed, 2 not tried". `done` is its verb.
-    pub(super) fn sum(&self, done: &str) -> String {
+    pub(super) fn summary(&self, done: &str) -> String {
         let rest = [
             (self.failed, "failed"),
             (self.unknown, "with an unknown outcome"),
@@ -56,12 +57,12 @@ impl Outcomes {
         format!("{} of {} {done}{}", self.done, counted(self.total as u64, self.noun), String::from_iter(rest))
     }
 
-    /// Returns the result of the command. After a failure, the message has the sum and `advice`.
+    /// Returns the result of the command. After a failure, the message has the summary and `advice`.
     pub(super) fn finish(self, done: &str, advice: &str) -> Result<(), CliError> {
         match (self.status, self.total) {
             (0, _) => Ok(()),
             (status, 1) => Err(CliError { status, message: String::new() }),
-            (status, _) => Err(CliError { status, message: format!("{}: {advice}", self.sum(done)) }),
+            (status, _) => Err(CliError { status, message: format!("{}: {advice}", self.summary(done)) }),
         }
     }
 }
@@ -77,7 +78,7 @@ mod tests {
             for &status in statuses {
                 let outcome = if status == 0 { Ok(()) } else { Err(CliError { status, message: "no".into() }) };
                 assert!(outcomes.add("a", outcome).err().is_none_or(|error| error.message == "a: no"));
-                if !outcomes.may_go_on() {
+                if !outcomes.should_continue() {
                     break;
                 }
             }

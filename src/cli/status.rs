@@ -1,7 +1,7 @@
 //! `nodewright status`: fetches the overview of a cluster, and prints it as tables or as JSON.
 
 use super::CliError;
-use super::cluster_args::{ClusterArgs, connect, unanswered};
+use super::cluster_args::{ClusterArgs, connect, no_answer_message};
 use super::terminal::{Colour, Terminal};
 use crate::base::error::CallError;
 use crate::base::words::{ago, counted, duration, list, number, sentences, size};
@@ -45,7 +45,7 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         watch(&mut cluster, args, terminal);
         return Ok(());
     }
-    let no_answer = |error| CliError { status: NO_MAJORITY, message: unanswered(&error) };
+    let no_answer = |error| CliError { status: NO_MAJORITY, message: no_answer_message(&error) };
     let overview = cluster.settled_overview().map_err(no_answer)?;
     match &mut cluster.client {
         Some(client) if args.copies => list_copies(client, &overview, args.json, terminal).map_err(CliError::failed)?,
@@ -54,7 +54,7 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     match (overview.verdict.situation, overview.verdict.health) {
         (Situation::MajorityLost, _) => Err(CliError { status: NO_MAJORITY, message: String::new() }),
         (_, Health::Well) => Ok(()),
-        _ => Err(CliError::told()),
+        _ => Err(CliError::already_reported()),
     }
 }
 
@@ -75,7 +75,7 @@ fn watch(cluster: &mut Cluster, args: &Args, terminal: &Terminal) {
         let text = match overview {
             Ok(overview) => cluster.show(&overview, json, terminal),
             Err(error) if json => json!({ "unreachable": error.to_string() }).to_string(),
-            Err(error) => unanswered(&error),
+            Err(error) => no_answer_message(&error),
         };
         if json {
             terminal.line(&text)

@@ -4,13 +4,15 @@
 //! block is returned only after all blocks were compared again. So a file may grow, as a log does, but two versions never
 //! mix.
 //!
-//! A file that changes ahead of the reader and also grows would look like a log. So the first and the last block are
-//! hashed at once, and a thread hashes the others ahead of the reader. A block whose first read follows the growth is *late*:
-//! it may belong to the longer version. That harms only a reader that stops at the first length, so such a reader starts again.
+//! A file that is overwritten ahead of the reader and also grows would look like a file that is only appended to. To
+//! notice the change, the first and the last block are hashed at once, and a thread hashes the others ahead of the
+//! reader. A block that is first read after the file has grown is *late*: it may belong to the longer version. That
+//! harms only a reader that stops at the original length, so such a reader starts again.
 //!
-//! A write through a memory map, and the rest of a long write, change no time. So in a file that is hashed ahead as a whole,
-//! each block is compared after the first reads of all blocks, whatever the times say. So is a larger file in tmpfs. Any other
-//! is synced first: Linux then protects its mapped pages, and the next write to one of them changes the times.
+//! Timestamps miss writes through a memory map, and the rest of a long write that has already begun. So timestamps are
+//! not trusted for a file that is small enough to be hashed ahead as a whole, or that lies in tmpfs: there, each block
+//! is compared again once all blocks have been read. Any other file is synced first. Linux then write-protects its
+//! mapped pages, and the next write to one of them updates the timestamps.
 
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
@@ -26,16 +28,16 @@ const TMPFS: i128 = 0x0102_1994;
 /// More than one step of the clock that gives files their times.
 const CLOCK_STEP: std::time::Duration = std::time::Duration::from_millis(20);
 
-/// See the module. Bytes behind the length that the file had at first are read without a check.
+/// A reader with the guarantee of this module. Bytes beyond the file's original length are read without a check.
 pub(super) struct SteadyFile {
     version: Arc<Version>,
     position: u64,
     block: Vec<u8>,
     /// The number of the checked block that `block` holds.
     loaded: Option<u64>,
-    /// So many blocks were returned while others had no hash yet.
+    /// The number of blocks that were returned before all blocks had a hash. They are compared again at the end.
     early_blocks: u64,
-    /// Whether unchanged times spare the comparison of those blocks.
+    /// Whether unchanged timestamps make that comparison unnecessary.
     trusts_times: bool,
     refuses_late: bool,
     has_refused_late: bool,
@@ -49,7 +51,8 @@ impl SteadyFile {
         let is_in_memory = || rustix::fs::fstatfs(&version.file).is_ok_and(|it| i128::from(it.f_type) == TMPFS);
         let trusts_times = version.blocks() > AHEAD_MAX && !is_in_memory();
         if trusts_times {
-            // A write after the sync must not get the time of the stamp.
+            // Timestamps are coarse. Wait for the next tick, so that a write after the sync gets another time than
+            // `stamp` has.
             std::thread::sleep(CLOCK_STEP);
             let _ = version.file.sync_data(); // a read-only file system may refuse it
         }
@@ -60,7 +63,7 @@ impl SteadyFile {
         }
         if last > 1 {
             let (version, mut block) = (Arc::downgrade(&version), Vec::new());
-            // The thread ends with the reader. The reader meets each error itself.
+            // The thread ends when the reader is dropped. It can ignore errors, because the reader runs into them too.
             let hash = move |number| version.upgrade()?.read(number, &mut block).ok();
             std::thread::Builder::new().spawn(move || (1..last.min(AHEAD_MAX)).try_for_each(hash))?;
         }
@@ -106,7 +109,7 @@ impl SteadyFile {
         (0..old.blocks()).try_for_each(|number| go_on().and_then(|()| old.read(number, &mut block)))?;
         let (mut hashes, mut file) = (old.seen().hashes.clone(), old.file.try_clone()?);
         file.seek(SeekFrom::Start(old.stamp.length))?;
-        // A writer may be faster than the hash.
+        // The loop is bounded, because a writer may append faster than this thread hashes.
         for number in old.blocks() - 1..old.stamp_now()?.length / BLOCK_BYTES + AHEAD_MAX {
             go_on()?;
             (&file).take(BLOCK_BYTES - block.len() as u64).read_to_end(&mut block)?;
@@ -231,7 +234,7 @@ impl Version {
         let is_overwritten = |now: Stamp| now.length == self.stamp.length && now.modified != self.stamp.modified;
         let is_first = !self.seen().hashes.contains_key(&number);
         if is_first && is_overwritten(now) {
-            // An append sets the time just before the length.
+            // An append updates the timestamp just before the length, so for a moment it looks like an overwrite.
             std::thread::sleep(std::time::Duration::from_millis(50));
             now = self.stamp_now()?;
         }

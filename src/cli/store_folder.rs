@@ -21,12 +21,13 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Time in which `up &` locks its folder. The shell may run the next command first.
+/// How long a command waits for `up` to lock its folder. After `up &`, the shell may run the next command first.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// Time after which a lock is more than another command's look at the folder.
-const GLANCE_MAX: Duration = Duration::from_secs(2);
-/// Interval between two looks at the lock.
-const LOOK: Duration = Duration::from_millis(20);
+/// How long to wait for a lock. Commands that only test the folder hold one briefly; a longer one means a running
+/// cluster.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Interval between two attempts to take the lock.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the nodes of `up` have to start and agree on a leader.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -95,7 +96,7 @@ pub(super) struct FolderClaim {
     /// `None` if the claim needs no lock.
     folder: Option<File>,
     /// The folder, if the claim has made it.
-    made: Option<PathBuf>,
+    created: Option<PathBuf>,
 }
 
 impl FolderClaim {
@@ -103,14 +104,15 @@ impl FolderClaim {
     pub(super) fn take(dir: &Path, layout: Layout) -> Result<Self, CliError> {
         layout.check(dir)?;
         let (is_node, is_new) = (layout == Layout::Node, !layout.is_in(dir));
-        // The node's log keeps clusters out, and the node's own lock keeps other nodes out.
+        // An existing node needs no lock here: `up` refuses a folder with a log, and the node's own lock file keeps
+        // other nodes out.
         if is_node && !is_new {
             return Ok(FolderClaim::default());
         }
         let claim = match FolderClaim::lock(dir, if is_node { NonBlockingLockShared } else { NonBlockingLockExclusive })
         {
             Ok(claim) => claim.ok_or_else(|| running_already(dir))?,
-            // The node's start names the cause in the words of its configuration.
+            // The node's start will fail for the same cause, with a message that names the option.
             Err(_) if is_node => return Ok(FolderClaim::default()),
             Err(error) => return Err(CliError::usage(format!("{}: {error}", dir.display()))),
         };
@@ -121,7 +123,8 @@ impl FolderClaim {
         Ok(claim)
     }
 
-    /// Lets the commands for a peer's `profile` wait while the value lives. The peer's start reports a bad folder.
+    /// Makes the commands for a peer's `profile` wait while the value lives. Errors are ignored here, because the
+    /// peer's start reports them.
     #[cfg(feature = "cloud")]
     pub(super) fn of_starting_peer(profile: &Path) -> Self {
         FolderClaim::lock(profile, NonBlockingLockExclusive).ok().flatten().unwrap_or_default()
@@ -131,23 +134,23 @@ impl FolderClaim {
     fn lock(dir: &Path, lock: FlockOperation) -> io::Result<Option<Self>> {
         let missing = Vec::from_iter(dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()));
         let folder = private::create_dir_all(dir).and_then(|()| File::open(dir))?;
-        for made in &missing {
-            let _ = File::open(folder_of(made)).and_then(|parent| parent.sync_all()); // it may be unreadable
+        for created in &missing {
+            let _ = File::open(folder_of(created)).and_then(|parent| parent.sync_all()); // it may be unreadable
         }
         let began = Instant::now();
-        while is_barred(&folder, lock) {
-            if began.elapsed() > GLANCE_MAX {
+        while lock_would_block(&folder, lock) {
+            if began.elapsed() > LOCK_WAIT_MAX {
                 return Ok(None);
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
-        Ok(Some(FolderClaim { folder: Some(folder), made: missing.first().map(PathBuf::from) }))
+        Ok(Some(FolderClaim { folder: Some(folder), created: missing.first().map(PathBuf::from) }))
     }
 
     /// Marks the cluster as ready, so waiting commands continue.
     pub(super) fn ready(&self) {
         if let Some(folder) = &self.folder {
-            // After a failure, they go on when their time is over.
+            // If this fails, the waiting commands continue after their timeout.
             let _ = rustix::fs::flock(folder, FlockOperation::LockShared);
         }
     }
@@ -155,7 +158,7 @@ impl FolderClaim {
 
 impl Drop for FolderClaim {
     fn drop(&mut self) {
-        if let Some(dir) = &self.made {
+        if let Some(dir) = &self.created {
             let _ = fs::remove_dir(dir); // succeeds only after a start that has written nothing
         }
     }
@@ -163,7 +166,7 @@ impl Drop for FolderClaim {
 
 /// Takes a lock, or returns true if another lock is in the way. Some network file systems cannot lock a folder; only
 /// the check of the layout protects those.
-fn is_barred(folder: &File, lock: FlockOperation) -> bool {
+fn lock_would_block(folder: &File, lock: FlockOperation) -> bool {
     rustix::fs::flock(folder, lock) == Err(rustix::io::Errno::WOULDBLOCK)
 }
 
@@ -189,10 +192,10 @@ pub(super) fn check_stopped(dir: &Path, nodes: impl Iterator<Item = String>) -> 
     for node in nodes {
         // The nodes of a killed `up` end a moment after it.
         while is_running(&dir.join(&node)) == Some(true) {
-            if began.elapsed() > GLANCE_MAX {
+            if began.elapsed() > LOCK_WAIT_MAX {
                 return Err(running_already(dir));
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
     Ok(())
@@ -200,14 +203,15 @@ pub(super) fn check_stopped(dir: &Path, nodes: impl Iterator<Item = String>) -> 
 
 /// Returns whether an `up` command runs in `dir`.
 pub(super) fn is_claimed(dir: &Path) -> bool {
-    File::open(dir).is_ok_and(|folder| is_barred(&folder, NonBlockingLockExclusive))
+    File::open(dir).is_ok_and(|folder| lock_would_block(&folder, NonBlockingLockExclusive))
 }
 
 /// Returns whether `dir` has nodes, and none of them runs.
 fn is_stopped(dir: &Path) -> bool {
     let Ok(folder) = File::open(dir) else { return false };
-    // A look at the lock of a starting node would fail its start. The shared lock makes `up` wait.
-    if is_barred(&folder, NonBlockingLockExclusive) || is_barred(&folder, NonBlockingLockShared) {
+    // Testing a node's lock file holds it for a moment, which would fail a start at that moment. So take the folder's
+    // shared lock first, which makes `up` wait. The exclusive lock before it shows that no `up` runs.
+    if lock_would_block(&folder, NonBlockingLockExclusive) || lock_would_block(&folder, NonBlockingLockShared) {
         return false;
     }
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
@@ -238,13 +242,14 @@ pub(super) fn await_cluster(dir: &Path, timeout: Duration) {
     await_start(dir, timeout, || false);
 }
 
-/// Waits up to `timeout` while a claim on `dir` is not ready. Unless its program `is_up`, the claim may be yet to come.
+/// Waits up to `timeout` while a program is starting in `dir`. Unless `is_up` says that it runs already, first gives it
+/// [`HEAD_START`] to take its lock.
 pub(super) fn await_start(dir: &Path, timeout: Duration, is_up: impl Fn() -> bool) {
-    let (began, is_held) = (Instant::now(), |lock| File::open(dir).is_ok_and(|folder| is_barred(&folder, lock)));
+    let (began, is_held) = (Instant::now(), |lock| File::open(dir).is_ok_and(|folder| lock_would_block(&folder, lock)));
     while began.elapsed() < HEAD_START && !is_up() && !is_held(NonBlockingLockExclusive) {
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
     while began.elapsed() < timeout && is_held(NonBlockingLockShared) {
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

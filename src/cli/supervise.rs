@@ -96,7 +96,7 @@ impl Supervised {
         signal(&self.child, what)
     }
 
-    fn tell(&mut self, line: &str) -> io::Result<()> {
+    fn send_line(&mut self, line: &str) -> io::Result<()> {
         self.stdin.as_mut().map_or(Ok(()), |stdin| writeln!(stdin, "{line}"))
     }
 
@@ -177,7 +177,7 @@ struct ChildSlot {
     process: Option<Supervised>,
     /// Exists until the child is up. Receives a value after the child's first line.
     starting: Option<flume::Receiver<()>>,
-    respawn: Respawn,
+    backoff: RestartBackoff,
     again_at: Option<Instant>,
 }
 
@@ -191,8 +191,8 @@ pub struct Supervisor {
 impl Supervisor {
     /// Adds a child without starting it. Its standard error is appended to `log`. Returns its command.
     pub fn add(&mut self, name: impl Into<String>, command: Command, log: PathBuf) -> &mut Command {
-        let (name, respawn) = (name.into(), Respawn::default());
-        let child = ChildSlot { name, command, log, process: None, starting: None, respawn, again_at: None };
+        let (name, backoff) = (name.into(), RestartBackoff::default());
+        let child = ChildSlot { name, command, log, process: None, starting: None, backoff, again_at: None };
         &mut self.children.push_mut(child).command
     }
 
@@ -253,8 +253,8 @@ impl Supervisor {
     }
 
     /// Writes a line to a child's standard input, if the child runs.
-    pub fn tell(&mut self, number: usize, line: &str) -> io::Result<()> {
-        self.children[number].process.as_mut().map_or(Ok(()), |process| process.tell(line))
+    pub fn send_line(&mut self, number: usize, line: &str) -> io::Result<()> {
+        self.children[number].process.as_mut().map_or(Ok(()), |process| process.send_line(line))
     }
 
     /// Asks a child to exit, and waits without a time limit. Returns `None` if the child did not run.
@@ -305,9 +305,10 @@ impl ChildSlot {
         Ok(())
     }
 
-    /// Takes the next step in the child's life, if one is due.
+    /// Notices that the child has come up or has exited, or restarts it if that is due.
     fn advance(&mut self, rule: Restart) -> Option<ChildEvent> {
-        // A child that has ended right after its first line was up, so the line counts first.
+        // Check for the first line before the exit: a child that has printed it and then exited has started
+        // successfully.
         if self.starting.take_if(|starting| starting.try_recv().is_ok()).is_some() {
             return Some(ChildEvent::Up);
         }
@@ -327,7 +328,7 @@ impl ChildSlot {
         let again_in = match rule {
             Restart::Never => None,
             Restart::AtOnce => Some(Duration::ZERO),
-            Restart::WithPauses { limit, then } => self.respawn.died(limit, now).or(then),
+            Restart::WithPauses { limit, then } => self.backoff.record_exit(limit, now).or(then),
         };
         (self.process, self.again_at) = (None, again_in.map(|pause| now + pause));
         Some(ChildEvent::Ended { status, again_in, failure })
@@ -335,28 +336,28 @@ impl ChildSlot {
 }
 
 /// Delay after the first exit. The delay doubles with each further recent exit.
-const FIRST: Duration = Duration::from_millis(100);
+const FIRST_DELAY: Duration = Duration::from_millis(100);
 /// The longest wait.
-const LONGEST: Duration = Duration::from_secs(10);
+const DELAY_MAX: Duration = Duration::from_secs(10);
 /// Exits older than this are forgotten.
-const SPAN: Duration = Duration::from_secs(120);
+const EXIT_WINDOW: Duration = Duration::from_secs(120);
 
 /// Recent exits of one process.
 #[derive(Clone, Debug, Default)]
-struct Respawn {
-    deaths: VecDeque<Instant>,
+struct RestartBackoff {
+    exits: VecDeque<Instant>,
 }
 
-impl Respawn {
+impl RestartBackoff {
     /// Records an exit. Returns the delay before the restart, or `None` after more than `limit` exits in two minutes.
-    fn died(&mut self, limit: usize, now: Instant) -> Option<Duration> {
-        while self.deaths.front().is_some_and(|at| now.saturating_duration_since(*at) > SPAN) {
-            self.deaths.pop_front();
+    fn record_exit(&mut self, limit: usize, now: Instant) -> Option<Duration> {
+        while self.exits.front().is_some_and(|at| now.saturating_duration_since(*at) > EXIT_WINDOW) {
+            self.exits.pop_front();
         }
-        self.deaths.push_back(now);
-        let before = u32::try_from(self.deaths.len() - 1).unwrap_or(u32::MAX);
-        let wait = FIRST.saturating_mul(2u32.saturating_pow(before)).min(LONGEST);
-        (self.deaths.len() <= limit).then_some(wait)
+        self.exits.push_back(now);
+        let before = u32::try_from(self.exits.len() - 1).unwrap_or(u32::MAX);
+        let wait = FIRST_DELAY.saturating_mul(2u32.saturating_pow(before)).min(DELAY_MAX);
+        (self.exits.len() <= limit).then_some(wait)
     }
 }
 
@@ -430,8 +431,8 @@ mod tests {
 
     #[test]
     fn waits_double_up_to_a_bound_and_the_limit_gives_up() {
-        let (mut respawn, now) = (Respawn::default(), Instant::now());
-        let waits: Vec<_> = (0..10).map(|n| respawn.died(9, now + Duration::from_secs(n))).collect();
+        let (mut backoff, now) = (RestartBackoff::default(), Instant::now());
+        let waits: Vec<_> = (0..10).map(|n| backoff.record_exit(9, now + Duration::from_secs(n))).collect();
         let expected = [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000].map(Duration::from_millis);
         assert_eq!(waits[..9], expected.map(Some));
         assert_eq!(waits[9], None);
@@ -439,9 +440,9 @@ mod tests {
 
     #[test]
     fn what_is_long_ago_is_forgotten() {
-        let (mut respawn, now) = (Respawn::default(), Instant::now());
-        assert_eq!(respawn.died(1, now), Some(FIRST));
-        assert_eq!(respawn.died(1, now + SPAN * 2), Some(FIRST));
-        assert_eq!(respawn.died(1, now + SPAN * 2 + FIRST), None);
+        let (mut backoff, now) = (RestartBackoff::default(), Instant::now());
+        assert_eq!(backoff.record_exit(1, now), Some(FIRST_DELAY));
+        assert_eq!(backoff.record_exit(1, now + EXIT_WINDOW * 2), Some(FIRST_DELAY));
+        assert_eq!(backoff.record_exit(1, now + EXIT_WINDOW * 2 + FIRST_DELAY), None);
     }
 }

@@ -40,7 +40,8 @@ pub struct Terminal {
     out_is_terminal: bool,
     err_is_terminal: bool,
     has_colours: bool,
-    /// Stands before each colour code of [`Terminal::paint`]. It is random, so that foreign text cannot contain it.
+    /// Marks the colour codes of [`Terminal::paint`], which are the only ones that are not escaped. It is random, so
+    /// that stored data cannot contain it.
     colour_mark: String,
     /// The first error of standard output.
     failure: OnceLock<io::Error>,
@@ -119,7 +120,7 @@ impl Terminal {
         self.failure.get().is_some()
     }
 
-    /// Returns the error that has lost output. A closed pipe is none: its reader has seen enough.
+    /// Returns the error that has lost output. A closed pipe does not count, because its reader wanted no more.
     pub(super) fn error(&self) -> Option<&io::Error> {
         self.failure.get().filter(|error| error.kind() != io::ErrorKind::BrokenPipe)
     }

@@ -1,7 +1,7 @@
 //! Trace files: saving, finding and merging them, and the commands `nodewright check` and `nodewright trace`.
 
 use super::CliError;
-use super::output_file::{OutputFile, protect_input, unwritten};
+use super::output_file::{OutputFile, protect_input, write_error};
 use super::terminal::{Colour, Terminal};
 use crate::base::id::Incarnation;
 use crate::base::text::Decoder;
@@ -28,7 +28,7 @@ pub fn replace(path: &Path, write: impl FnOnce(&mut dyn Write) -> std::io::Resul
         write(&mut out)?;
         out.finish()
     });
-    written.map_err(|error| unwritten(path, &error))
+    written.map_err(|error| write_error(path, &error))
 }
 
 /// Loads the traces at `paths` (a directory stands for all `*.trace` in it)
@@ -123,7 +123,7 @@ pub(super) fn run_check(args: &CheckArgs, terminal: &Terminal) -> Result<(), Cli
         .partial
         .extend(empty.iter().map(|file| format!("{} is empty, so its node is not judged", file.display())));
     print_judgement(&judgement, args.json, terminal);
-    if judgement.ok() { Ok(()) } else { Err(CliError::told()) }
+    if judgement.ok() { Ok(()) } else { Err(CliError::already_reported()) }
 }
 
 fn print_judgement(judgement: &Judgement, json: bool, terminal: &Terminal) {

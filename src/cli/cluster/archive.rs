@@ -93,7 +93,7 @@ impl Writer {
         self.record(b'D', bytes)
     }
 
-    /// Takes back a file that could not be read to its end.
+    /// Truncates the backup at `position`, to remove a file that could not be read to its end.
     pub(super) fn drop_from(&mut self, position: u64) -> io::Result<()> {
         self.position = self.out.seek(SeekFrom::Start(position))?;
         self.out.get_ref().set_len(position)
@@ -178,7 +178,7 @@ impl Reader {
 
     /// Returns the next file, after all earlier bytes were read.
     pub(super) fn next_file(&mut self) -> io::Result<Option<(FileHead, Content<'_>)>> {
-        // A reader that knows the size stops before the next record.
+        // A caller that has read exactly the file's size has not yet advanced past its last record.
         while self.record[0] == b'D' && self.used == self.record.len() {
             self.advance()?;
         }

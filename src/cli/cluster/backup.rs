@@ -14,7 +14,7 @@ use super::folder::{OUTPUTS_LOST, OpenFolder};
 use super::remote::Remote;
 use crate::base::words::{counted, size};
 use crate::cli::cluster_args::ClusterArgs;
-use crate::cli::output_file::{Destination, OutputFile, publish, unwritten};
+use crate::cli::output_file::{Destination, OutputFile, publish, write_error};
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, scratch_file};
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, OpenImage};
@@ -74,8 +74,8 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     let (mut remote, _) = Remote::connect(&nodes, true)?;
     let (asked_at, in_databases) = (Instant::now(), remote.actors_in_databases()?);
     let failed = |stop| match stop {
-        Stop::Disk(error) => CliError::failed(format!("{path}: {error} (no backup was written)")),
-        Stop::Cluster(error) => CliError::failed(format!("no backup was written: {}", error.message)),
+        BackupError::Disk(error) => CliError::failed(format!("{path}: {error} (no backup was written)")),
+        BackupError::Cluster(error) => CliError::failed(format!("no backup was written: {}", error.message)),
     };
     let source = Source::new(remote, nodes, folder.is_none());
     let (totals, Gaps { missing, newer, has_lost_race }) = match destination {
@@ -86,12 +86,13 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
             let written = write(source, &file, json).and_then(|it| Ok(publish(&file, &partial, &path).map(|()| it)?));
             written.inspect_err(|_| _ = fs::remove_file(&partial)).map_err(failed)?
         }
-        // A stream cannot take back a file that changed while it was read, and cannot be checked.
+        // A stream can be neither truncated after a failed file nor read again for the check. So write a temporary file
+        // first.
         Destination::Stream(stream) => {
             let mut file = scratch_file::temporary().map_err(|error| failed(error.into()))?;
             let (written, mut out) = (write(source, &file, json).map_err(failed)?, OutputFile::stream(stream));
             let copied = file.rewind().and_then(|()| io::copy(&mut file, &mut out)).and_then(|_| out.finish());
-            copied.map(|()| written).map_err(|error| unwritten(&args.file, &error))?
+            copied.map(|()| written).map_err(|error| write_error(&args.file, &error))?
         }
     };
 
@@ -122,7 +123,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         "actors_in_databases": Vec::from_iter(in_databases.iter().map(|it| &it.0)), "unpaused_actors": unpaused,
     });
     terminal.report(json, &result, &text);
-    if missing.is_empty() && newer.is_empty() { Ok(()) } else { Err(CliError::told()) }
+    if missing.is_empty() && newer.is_empty() { Ok(()) } else { Err(CliError::already_reported()) }
 }
 
 /// Lets SIGINT and SIGTERM remove the unfinished file, which can be as large as all data.
@@ -135,7 +136,7 @@ fn remove_on_signal(partial: PathBuf) {
 }
 
 /// Writes the backup into `file`, and checks it.
-fn write(mut source: Source, file: &File, json: bool) -> Result<(Totals, Gaps), Stop> {
+fn write(mut source: Source, file: &File, json: bool) -> Result<(Totals, Gaps), BackupError> {
     let made_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let OpenImage { number, head, bytes } = source.open_image()?;
     let (mut writer, bar) =
@@ -166,36 +167,36 @@ const DELETED: &str = "it was deleted or renamed before the backup could read it
 const NO_RING: &str = "this node has no ring: back up through one that has";
 
 /// Why no backup was written.
-enum Stop {
+enum BackupError {
     Disk(io::Error),
     Cluster(CliError),
 }
 
-impl From<io::Error> for Stop {
+impl From<io::Error> for BackupError {
     fn from(error: io::Error) -> Self {
-        Stop::Disk(error)
+        BackupError::Disk(error)
     }
 }
 
-impl From<CliError> for Stop {
+impl From<CliError> for BackupError {
     fn from(error: CliError) -> Self {
-        Stop::Cluster(error)
+        BackupError::Cluster(error)
     }
 }
 
-/// The files of the moment that a backup lacks.
+/// The files of the snapshot that the backup lacks, or has in another version.
 #[derive(Default)]
 struct Gaps {
     /// Each name with the reason.
     missing: Vec<(String, String)>,
     /// The backup has a later content of these, without labels.
     newer: Vec<String>,
-    /// Whether a content was gone, and not just unreadable.
+    /// Whether a file was deleted or replaced before it was copied, which means that the hold has failed.
     has_lost_race: bool,
 }
 
 /// Why a content was not copied.
-enum Unread {
+enum ReadFailure {
     /// The file was replaced or deleted.
     Gone,
     Failed(String),
@@ -213,8 +214,8 @@ struct FileCopier<'a> {
 /// Calls `visit` for each file, in the order of the names.
 fn each_file(
     catalog: &dyn StateMachine,
-    mut visit: impl FnMut(&FileName, &catalog::File) -> Result<(), Stop>,
-) -> Result<(), Stop> {
+    mut visit: impl FnMut(&FileName, &catalog::File) -> Result<(), BackupError>,
+) -> Result<(), BackupError> {
     let mut after = Some(Vec::new());
     while let Some(last) = after {
         let page = match catalog.query(0, &catalog::encoded(&Query::Files(last))) {
@@ -237,8 +238,9 @@ impl<'a> FileCopier<'a> {
     }
 
     /// Copies all files of `catalog`. The totals lack the state.
-    fn copy_all(mut self, catalog: &dyn StateMachine) -> Result<(Totals, Gaps), Stop> {
-        // After a lost log, versions can be above the index of the state.
+    fn copy_all(mut self, catalog: &dyn StateMachine) -> Result<(Totals, Gaps), BackupError> {
+        // Versions are log indexes, but in a ring that has lost its log they can exceed the snapshot's index. So take
+        // the highest from the catalog.
         let mut newest = 0;
         each_file(catalog, |_, file| {
             newest = newest.max(file.content.version);
@@ -251,7 +253,7 @@ impl<'a> FileCopier<'a> {
         Ok((Totals { files_missing, files_newer, ..self.totals }, self.gaps))
     }
 
-    fn copy(&mut self, name: &str, file: &catalog::File) -> Result<(), Stop> {
+    fn copy(&mut self, name: &str, file: &catalog::File) -> Result<(), BackupError> {
         let Description { size, root, labels, .. } = file.content.description();
         let head = FileHead { name: name.into(), size, root, copies: file.copies().into(), labels };
         let by_extent = |offset: u64| {
@@ -259,23 +261,23 @@ impl<'a> FileCopier<'a> {
             let push = (extent.push.incarnation, extent.push.number);
             Some(FileRequest::ReadExtent { name: name.into(), push, offset: offset - start })
         };
-        let (mut outcome, mut has_extents) = (Err(Unread::Gone), true);
+        let (mut outcome, mut has_extents) = (Err(ReadFailure::Gone), true);
         for _ in 0..TRIES_MAX {
             outcome = if has_extents { self.write(&head, by_extent)? } else { self.write_present(&head)? };
             match outcome {
                 Ok(()) => return Ok(()),
-                Err(Unread::Gone) => has_extents = false,
-                Err(Unread::Failed(_)) => {}
+                Err(ReadFailure::Gone) => has_extents = false,
+                Err(ReadFailure::Failed(_)) => {}
             }
         }
-        self.gaps.has_lost_race |= matches!(outcome, Err(Unread::Gone));
-        let why = if let Err(Unread::Failed(why)) = outcome { why } else { DELETED.into() };
+        self.gaps.has_lost_race |= matches!(outcome, Err(ReadFailure::Gone));
+        let why = if let Err(ReadFailure::Failed(why)) = outcome { why } else { DELETED.into() };
         self.gaps.missing.push((head.name, why));
         Ok(())
     }
 
-    /// Copies what the name has now. That is the `wanted` content, unless the file was replaced.
-    fn write_present(&mut self, wanted: &FileHead) -> Result<Result<(), Unread>, Stop> {
+    /// Copies the present content of the file, by its name. That is the `wanted` content, unless the file was replaced.
+    fn write_present(&mut self, wanted: &FileHead) -> Result<Result<(), ReadFailure>, BackupError> {
         let name = &wanted.name;
         let by_name = |offset: u64| Some(FileRequest::Read { name: name.clone(), offset });
         let head = match self.source.ask(FileRequest::Describe { name: name.clone() })? {
@@ -283,7 +285,7 @@ impl<'a> FileCopier<'a> {
             FileAnswer::File { size, root, copies } => {
                 FileHead { name: name.clone(), size, root, copies, labels: Labels::default() }
             }
-            other => return Ok(Err(unread(other))),
+            other => return Ok(Err(read_failure(other))),
         };
         let outcome = self.write(&head, by_name)?;
         if outcome.is_ok() {
@@ -293,13 +295,14 @@ impl<'a> FileCopier<'a> {
         Ok(outcome)
     }
 
-    /// Appends a file, if the answers to the requests for its offsets have its hash.
+    /// Appends a file to the backup, and removes it again unless its bytes have the hash in `head`. `request` builds
+    /// the read for each offset.
     fn write(
         &mut self,
         head: &FileHead,
         request: impl Fn(u64) -> Option<FileRequest>,
-    ) -> Result<Result<(), Unread>, Stop> {
-        let (position, mut hash, mut problem) = (self.writer.file(head)?, blake3::Hasher::new(), Unread::Gone);
+    ) -> Result<Result<(), ReadFailure>, BackupError> {
+        let (position, mut hash, mut problem) = (self.writer.file(head)?, blake3::Hasher::new(), ReadFailure::Gone);
         while let Some(request) = request(hash.count()).filter(|_| hash.count() < head.size) {
             match self.source.ask(request)? {
                 FileAnswer::Range(bytes) if !bytes.is_empty() => {
@@ -308,7 +311,7 @@ impl<'a> FileCopier<'a> {
                     self.bar.inc(bytes.len() as u64);
                 }
                 other => {
-                    problem = unread(other);
+                    problem = read_failure(other);
                     break;
                 }
             }
@@ -324,11 +327,11 @@ impl<'a> FileCopier<'a> {
     }
 }
 
-fn unread(answer: FileAnswer) -> Unread {
+fn read_failure(answer: FileAnswer) -> ReadFailure {
     match answer {
-        FileAnswer::Unreadable(why) => Unread::Failed(why),
-        FileAnswer::NoRing => Unread::Failed(NO_RING.into()),
-        _ => Unread::Gone,
+        FileAnswer::Unreadable(why) => ReadFailure::Failed(why),
+        FileAnswer::NoRing => ReadFailure::Failed(NO_RING.into()),
+        _ => ReadFailure::Gone,
     }
 }
 
@@ -356,13 +359,15 @@ struct Hold {
 impl Source {
     /// With `is_live`, other clients may change the files.
     fn new(remote: Remote, nodes: (Vec<String>, Security), is_live: bool) -> Self {
-        // Two backups with one number would only end each other's hold early, and then report what they lack.
+        // The id needs to be only nearly unique. Two backups with the same id would release each other's hold early,
+        // and then report the files that they lack.
         let backup = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64 ^ u64::from(std::process::id()) << 40;
         let hold = is_live.then_some(Hold { backup, through: u64::MAX, renewed_at: None });
         Source { remote, nodes, hold }
     }
 
-    /// Copies the state of this moment in the node. From before that moment on, no content is deleted.
+    /// Makes the node take a snapshot. The hold comes first, so that no content that the snapshot lists is deleted in
+    /// between.
     fn open_image(&mut self) -> Result<OpenImage, CliError> {
         // A ring of the first format refuses the list. Its files are not in the catalog yet.
         if let FileAnswer::NoRing = self.remote.files(FileRequest::List { after: Vec::new() })? {
@@ -372,7 +377,7 @@ impl Source {
         self.remote.ask(&ClusterRequest::OpenImage)
     }
 
-    /// Returns the next bytes of an image, which only its node has. They are empty behind its end.
+    /// Returns the next bytes of a snapshot, or none at its end. Only the node that has taken it can answer.
     fn read_image(&mut self, number: u64) -> Result<Bytes, CliError> {
         self.renew();
         self.remote.ask(&ClusterRequest::ReadImage(number))
@@ -400,7 +405,8 @@ impl Source {
         loop {
             self.renew();
             let answer = match self.remote.ask(&request) {
-                // A node that was removed or cut off says this of each file.
+                // A node that was removed or is partitioned calls every file unreadable. Believe it only if it reaches
+                // a majority.
                 Ok(answer @ FileAnswer::Unreadable(_)) => self.remote.confirmed_members().map(|_| answer),
                 answer => answer,
             };
@@ -413,7 +419,7 @@ impl Source {
 
     fn reconnect(&mut self) {
         std::thread::sleep(SEARCH_PAUSE);
-        // A node can list the members although its ring fails, so another one comes first.
+        // The failed node may still accept the connection, so try the others first.
         self.nodes.0.rotate_left(1);
         if let Ok((remote, _)) = Remote::connect(&self.nodes, true) {
             self.remote = remote;

@@ -21,7 +21,8 @@ use std::time::Duration;
 /// Time for a request to the node. Only the local disk can delay the answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What a folder with users' state machines loses in this program. The log holds commands, and outputs come from running them.
+/// The warning for a directory with users' state machines. The log holds only their commands, and this program lacks
+/// the code to compute the outputs.
 pub(super) const OUTPUTS_LOST: &str = "This program cannot run your own state machines. Their commands are all kept, but \
     not the outputs since the last snapshot: repeating such a command with its idempotency key gives an error, and no \
     second effect. A backup of a running node has the outputs.";
@@ -90,7 +91,7 @@ impl OpenFolder {
         found.take(self.node.call(visit, TIMEOUT))
     }
 
-    /// Stops the node, and returns a group that continues its directory.
+    /// Stops the node, and returns a new Raft group that continues its log at a higher index.
     pub(super) fn into_successor(self, replaces: Option<u64>) -> Result<NewGroup, CallError> {
         Ok(new_group(GroupSource::Log, self.node.call(log::ReadStatus, TIMEOUT)?.applied, replaces))
     }

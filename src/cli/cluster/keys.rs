@@ -4,7 +4,7 @@ use super::remote::Remote;
 use crate::base::access_key::{AccessKey, Right, check_name};
 use crate::cli::CliError;
 use crate::cli::cluster_args::ClusterArgs;
-use crate::cli::output_file::{Destination, unwritten};
+use crate::cli::output_file::{Destination, write_error};
 use crate::cli::terminal::Terminal;
 use crate::node::cluster::messages::ClusterRequest;
 use crate::protocol::access_keys::KeyChange;
@@ -133,7 +133,7 @@ fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> 
     let key = AccessKey::new(&args.name, secret, right, args.collection.clone(), args.prefix.clone())
         .map_err(|why| CliError::usage(format!("{why} (nothing was done)")))?;
     let (mut remote, _) = Remote::connect(&args.cluster.locate()?, true)?;
-    // The file comes first, so that no key exists whose secret nobody has.
+    // Write the file first. A failure in between then leaves a useless file, not a valid key whose secret is lost.
     let file = args.out.as_deref().map(|path| save(&key, path)).transpose()?.flatten();
     if let Err(mut error) = remote.ask::<()>(&ClusterRequest::ChangeKey(KeyChange::Add(key.clone()))) {
         if error.status == 3 {
@@ -172,7 +172,7 @@ pub(in crate::cli) fn add_own_key(
     let name = names.find(|name| others.iter().all(|key| key.name() != name)).unwrap_or_default();
     let secret = keys::random().map_err(CliError::failed)?;
     let key = AccessKey::new(&name, secret, Right::Write, Vec::new(), vec![prefix.into()]).map_err(CliError::failed)?;
-    private::replace(file, format!("{}\n", key.text()).as_bytes()).map_err(|error| unwritten(file, &error))?;
+    private::replace(file, format!("{}\n", key.text()).as_bytes()).map_err(|error| write_error(file, &error))?;
     remote.ask::<()>(&ClusterRequest::ChangeKey(KeyChange::Add(key.clone()))).map(|()| key.text())
 }
 
@@ -181,7 +181,7 @@ fn save(key: &AccessKey, path: &Path) -> Result<Option<PathBuf>, CliError> {
     let refused = |error| CliError::usage(format!("{}: {error} (nothing was done): name a new file", path.display()));
     match Destination::open(path).map_err(refused)? {
         Destination::Stream(mut out) => {
-            writeln!(out, "{}", key.text()).map(|()| None).map_err(|it| unwritten(path, &it))
+            writeln!(out, "{}", key.text()).map(|()| None).map_err(|it| write_error(path, &it))
         }
         Destination::File(file) => {
             let mut out = private::file_options().write(true).create_new(true).open(&file).map_err(refused)?;

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 /// Pause between two questions to the cluster.
 const PAUSE: Duration = Duration::from_millis(300);
 /// Pause between two lines of progress without a terminal.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const PRINT_EVERY: Duration = Duration::from_secs(10);
 /// Time in which a node must appear among the members. Admission comes before any data is copied.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -94,7 +94,7 @@ pub(super) fn list(args: &ListArgs, json: bool, terminal: &Terminal) -> Result<(
     let (addresses, security) = args.cluster.locate()?;
     let mut first = Remote::connect(&(addresses.clone(), security.clone()), false)?;
     let has_leader = |(_, members): &(Remote, Vec<ClusterMember>)| members.iter().any(|it| it.leads);
-    // A node that is cut off takes all others for down.
+    // A partitioned node reports all others as down, so prefer a node that knows a leader.
     if !has_leader(&first) {
         let mut others =
             each_node(&addresses).filter_map(|node| Remote::connect(&(vec![node], security.clone()), false).ok());
@@ -131,12 +131,12 @@ struct Waiting<'a> {
     limit: Duration,
     terminal: &'a Terminal,
     /// When a line was last written for a reader without a terminal.
-    told: Cell<Instant>,
+    last_printed: Cell<Instant>,
 }
 
 impl<'a> Waiting<'a> {
     fn new(limit: Duration, terminal: &'a Terminal) -> Self {
-        Waiting { since: Instant::now(), limit, terminal, told: Cell::new(Instant::now()) }
+        Waiting { since: Instant::now(), limit, terminal, last_printed: Cell::new(Instant::now()) }
     }
 
     fn left(&self) -> Duration {
@@ -148,8 +148,8 @@ impl<'a> Waiting<'a> {
             return Err(CliError { status: 3, message: format!("not finished in time: {what}. Repeat the command") });
         }
         self.terminal.progress(what);
-        if !std::io::stderr().is_terminal() && self.told.get().elapsed() >= TELL_EVERY {
-            self.told.set(Instant::now());
+        if !std::io::stderr().is_terminal() && self.last_printed.get().elapsed() >= PRINT_EVERY {
+            self.last_printed.set(Instant::now());
             self.terminal.note(&format!("waiting: {what}"));
         }
         std::thread::sleep(PAUSE);
@@ -199,7 +199,8 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
                         remote = other;
                         members
                     }
-                    // A second voter that copies a large log can keep the majority waiting.
+                    // With two voters, there is no majority while the new one copies a large log. So accept an
+                    // unconfirmed list.
                     Err(_) => remote.ask(&ClusterRequest::Members(false))?,
                 }
             }
@@ -218,7 +219,7 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
             members.into_iter().filter(|it| it.stores_files && !it.is_up).map(|it| it.name).collect();
         // A rebalance would wait for these nodes, and would hold up the copies that their removal needs.
         if down.is_empty() {
-            (moved, stuck) = spread(&mut remote, &waiting)?;
+            (moved, stuck) = rebalance(&mut remote, &waiting)?;
             text += &format!(" {} moved.", counted(moved, "file"));
             if stuck > 0 {
                 text += &format!(" {} could not be moved: see `nodewright status`.", counted(stuck, "file"));
@@ -236,8 +237,8 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
 }
 
 /// Spreads the files over all nodes of the ring. Returns how many have moved, and how many cannot be moved.
-fn spread(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<(u64, u64), CliError> {
-    // A new order would replace the rate of a running rebalance.
+fn rebalance(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<(u64, u64), CliError> {
+    // Start a rebalance only if none runs, because a new request would reset its rate.
     let is_running: bool =
         matches!(remote.files(FileRequest::Spread(None))?, FileAnswer::Spreading { goes_on: true, .. });
     let (mut order, mut progress) = ((!is_running).then_some(true), ((0, false), Instant::now()));
@@ -297,8 +298,8 @@ pub(super) fn remove(args: &RemoveArgs, json: bool, terminal: &Terminal) -> Resu
 /// Time after which a repair or a rebalance counts as stuck, if nothing moves.
 const STUCK_AFTER: Duration = Duration::from_secs(15);
 
-/// Waits while the ring repairs missing copies. `pause` gets the reason for each further look. Returns the
-/// number of parts that are left with too few copies, through no fault of the member.
+/// Waits while the ring repairs missing copies. Calls `pause` with the reason before each further poll. Returns the
+/// number of parts that stay under-replicated although `member` has all its copies.
 fn await_copies(
     remote: &mut Remote,
     member: &ClusterMember,
@@ -306,7 +307,7 @@ fn await_copies(
 ) -> Result<u64, CliError> {
     let (began, mut progress) = (Instant::now(), (None, Instant::now()));
     loop {
-        // The overview counts no file that `ring undo` can restore, but the member does.
+        // Ask the member, too: the overview leaves out deleted files that `ring undo` can still restore.
         let own = own_copies(remote, member, began.elapsed())?;
         let overview = match remote.overview() {
             Err(refusal) if refusal.status == 1 => {
@@ -334,7 +335,7 @@ fn await_copies(
         if present != progress.0 {
             progress = (present, Instant::now());
         }
-        // Only a count from after the wait shows that nothing has moved.
+        // The counts are cached. Add their age, so that only a count from the end of the wait declares a stall.
         if progress.1.elapsed() >= STUCK_AFTER + Duration::from_millis(counts.age_ms) {
             if own.has_all {
                 return Ok(counts.short_parts);
@@ -412,7 +413,8 @@ pub(super) fn lead(args: &LeadArgs, json: bool, terminal: &Terminal) -> Result<(
 
 pub(super) fn compact(args: &CompactArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let nodes = args.cluster.locate()?;
-    // A node that is cut off takes all others for down. But full disks can leave no majority, and need this command.
+    // Prefer a node with a majority, because a partitioned one reports all others as down. But full disks can cost the
+    // majority, and this command is their remedy.
     let (mut asked, mut members) = Remote::connect(&nodes, true).or_else(|refusal| match refusal.status {
         1 => Remote::connect(&nodes, false),
         _ => Err(refusal),

@@ -129,7 +129,7 @@ fn keep_files(from: &Path, to: &Path) -> std::io::Result<()> {
         crate::runtime::transport::private::create_dir_all(&to.join(folder))?;
         for file in fs::read_dir(from.join(folder))? {
             let (file, kept) = file.map(|file| (file.path(), to.join(folder).join(file.file_name())))?;
-            // A link needs no room, and does not read a bad sector.
+            // A hard link needs no disk space, and does not read a bad sector.
             fs::hard_link(&file, &kept).or_else(|_| fs::copy(&file, &kept).map(drop))?;
         }
     }
@@ -233,11 +233,12 @@ fn describe(Survey { founded, collections, whole_files, partial_files, .. }: &Su
 }
 
 /// Time for a handshake, and for the answer of a majority.
-const PATIENCE: Duration = Duration::from_secs(4);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The result of a visit to the last address of a member. A greater one speaks more against a recovery.
+/// What answers at the last address of a member. The variants are ordered: a later one is a stronger reason to refuse
+/// the recovery.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Found {
+enum MemberState {
     /// The directory has no address.
     Unknown,
     /// Nothing that could take a write of this cluster.
@@ -253,7 +254,7 @@ enum Found {
 }
 
 /// The answers of the members, by name.
-struct OldMembers(Vec<(String, Found)>);
+struct OldMembers(Vec<(String, MemberState)>);
 
 impl OldMembers {
     /// Asks all members at the same time.
@@ -263,38 +264,38 @@ impl OldMembers {
             let start = |name: &String| {
                 let name = name.clone();
                 let places = addresses.get(&name).map_or(&[][..], Vec::as_slice);
-                scope.spawn(move || search(&name, places, security, cluster.predecessor))
+                scope.spawn(move || probe_member(&name, places, security, cluster.predecessor))
             };
             let threads = Vec::from_iter(cluster.others.iter().map(start));
-            Vec::from_iter(threads.into_iter().map(|thread| thread.join().unwrap_or(Found::Unknown)))
+            Vec::from_iter(threads.into_iter().map(|thread| thread.join().unwrap_or(MemberState::Unknown)))
         });
         Ok(OldMembers(cluster.others.iter().cloned().zip(found).collect()))
     }
 
-    fn names(&self, wanted: Found) -> Vec<String> {
+    fn names(&self, wanted: MemberState) -> Vec<String> {
         self.0.iter().filter(|(_, found)| *found == wanted).map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the members that could not be asked.
     fn unasked(&self) -> Vec<String> {
-        self.names(Found::Unknown)
+        self.names(MemberState::Unknown)
     }
 
-    /// Says why a recovery could give two clusters, and what to do instead.
+    /// Returns why a recovery could cause a split brain, and what to do instead.
     fn objection(&self) -> Option<String> {
-        let (working, closed) = (self.names(Found::Majority), self.names(Found::Closed));
+        let (working, closed) = (self.names(MemberState::Majority), self.names(MemberState::Closed));
         if let Some(name) = working.first() {
             return Some(format!(
                 "the cluster still works: {name} has a majority. Start this node as before, or stop the others first"
             ));
         }
-        if let Some(name) = self.names(Found::Successor).first() {
+        if let Some(name) = self.names(MemberState::Successor).first() {
             return Some(format!(
                 "{name} serves in another cluster, which may have been recovered from this one: move this directory \
                  aside, and join that cluster"
             ));
         }
-        let waiting = self.names(Found::Waiting);
+        let waiting = self.names(MemberState::Waiting);
         if 2 * waiting.len() > (self.0.len() + 1).min(VOTERS_MAX) {
             return Some(format!(
                 "the cluster may work again: {} run, and have a majority as soon as they reach each other with their \
@@ -320,28 +321,29 @@ impl OldMembers {
     }
 }
 
-/// Visits each present address of a member's places.
-fn search(name: &str, places: &[PeerAddr], security: &Security, cluster: u64) -> Found {
+/// Probes each address to which a member's last known `places` resolve now.
+fn probe_member(name: &str, places: &[PeerAddr], security: &Security, cluster: u64) -> MemberState {
     let addresses = BTreeSet::from_iter(places.iter().flat_map(PeerAddr::resolve));
     std::thread::scope(|scope| {
-        let threads = Vec::from_iter(addresses.iter().map(|at| scope.spawn(|| visit(name, *at, security, cluster))));
-        threads.into_iter().filter_map(|thread| thread.join().ok()).max().unwrap_or(Found::Unknown)
+        let threads =
+            Vec::from_iter(addresses.iter().map(|at| scope.spawn(|| probe_address(name, *at, security, cluster))));
+        threads.into_iter().filter_map(|thread| thread.join().ok()).max().unwrap_or(MemberState::Unknown)
     })
 }
 
-fn visit(name: &str, address: SocketAddr, security: &Security, cluster: u64) -> Found {
-    match ClientLink::is_admitted(address, security, PATIENCE) {
-        None => Found::Nothing,
-        Some(false) => Found::Closed,
+fn probe_address(name: &str, address: SocketAddr, security: &Security, cluster: u64) -> MemberState {
+    match ClientLink::is_admitted(address, security, PROBE_TIMEOUT) {
+        None => MemberState::Nothing,
+        Some(false) => MemberState::Closed,
         Some(true) => {
             let nodes = (vec![address.to_string()], security.clone());
             // Earlier versions tell no id.
-            let is_other = Remote::cluster_at(&nodes.0[0], security, PATIENCE).is_some_and(|id| id != cluster);
-            match Remote::connect_within(&nodes, true, PATIENCE) {
-                Ok(_) if !is_other => Found::Majority,
-                Ok((remote, _)) if remote.name() == name => Found::Successor,
-                Err(error) if !is_other && !Cause::ReplicaDisabled.is_in(&error.message) => Found::Waiting,
-                _ => Found::Nothing,
+            let is_other = Remote::cluster_at(&nodes.0[0], security, PROBE_TIMEOUT).is_some_and(|id| id != cluster);
+            match Remote::connect_within(&nodes, true, PROBE_TIMEOUT) {
+                Ok(_) if !is_other => MemberState::Majority,
+                Ok((remote, _)) if remote.name() == name => MemberState::Successor,
+                Err(error) if !is_other && !Cause::ReplicaDisabled.is_in(&error.message) => MemberState::Waiting,
+                _ => MemberState::Nothing,
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::base::error::{CallError, Effect, ErrorKind, texts};
 use crate::cli::CliError;
-use crate::cli::cluster_args::{each_node, unanswered};
+use crate::cli::cluster_args::{each_node, no_answer_message};
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, SERVICE, encoded};
 use crate::node::{ClusterMember, NodeClient};
 use crate::protocol::overview::Overview;
@@ -48,7 +48,7 @@ impl Remote {
                 }
             }
         }
-        let nobody = || CliError { status: 4, message: unanswered(&CallError::Refused(unreached.join("; "))) };
+        let nobody = || CliError { status: 4, message: no_answer_message(&CallError::Refused(unreached.join("; "))) };
         Err(refusal.unwrap_or_else(nobody))
     }
 
@@ -66,7 +66,8 @@ impl Remote {
         Remote(client).within(limit).ask(&ClusterRequest::Id).ok().filter(|id| *id != 0)
     }
 
-    /// Makes the node answer after `limit`, also if its work has not ended.
+    /// Makes the node answer after about `limit`, even if its work is unfinished. A node works for half of a request's
+    /// timeout.
     pub(super) fn within(self, limit: Duration) -> Self {
         Remote(self.0.timeout(limit.max(Duration::from_secs(1)).saturating_mul(2).min(REQUEST_TIMEOUT)))
     }

@@ -163,7 +163,8 @@ fn build(
     forget_ring(folder.node()).map_err(failed)?;
     let group = folder.into_successor(replaces).map_err(failed)?;
 
-    // A second founding puts the deletions into the snapshot. Otherwise each start would first see the old ring.
+    // Bootstrap a group again, which writes a snapshot with these deletions. Otherwise each start would load the old
+    // ring before it replays them.
     let folder = OpenFolder::open(dir, |node| {
         node.founds(group);
         if backup.totals.files > 0 {
@@ -172,7 +173,8 @@ fn build(
     })?;
     terminal.progress_done();
     let ring = folder.ring_client();
-    // A budget may have been lowered below its use, which deletes nothing.
+    // The catalog's memory limit may have been lowered below its size. Lift it while the files are pushed, or some
+    // would be refused.
     let budget = folder.node().level_status().map_err(failed)?.limits.get(catalog::BYTES_MAX).copied();
     let budget: Option<u64> = budget.filter(|_| backup.totals.files > 0);
     let set_budget = |bytes: u64| folder.node().set_limit(catalog::BYTES_MAX, bytes, TIMEOUT).map(drop).map_err(failed);
@@ -187,7 +189,8 @@ fn build(
     }
     budget.map_or(Ok(()), set_budget)?;
     if backup.totals.files > 0 {
-        // Otherwise these pushes would count as writes of clients, for which a trial is never fenced.
+        // Bootstrap once more. Otherwise these pushes would count as writes of clients, and a trial cluster with such
+        // writes is never fenced.
         let group = folder.into_successor(replaces).map_err(failed)?;
         OpenFolder::open(dir, |node| _ = node.founds(group))?;
     }

@@ -41,7 +41,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
             failed(Error::other("it is damaged: copy it from another node, or delete it to serve this data"))
         })?),
     };
-    // A copy that is also fenced keeps its doubt: the other voters may still settle it.
+    // If the directory is both fenced and a copy, lift only the fence: the other voters may still confirm the copy.
     if fence.clone().and_then(|mut fence| fence.lift()).is_none() && accept_copy(&args.dir)? {
         let text: &str = "This copy now counts as the member. Restart the node.";
         terminal.report(json, &json!({ "lifted": true, "cause": "the directory is a copy" }), text);
@@ -59,7 +59,8 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     Ok(())
 }
 
-/// Lets the next start take `dir` for the original. Returns whether it was a copy.
+/// Records that the copied directory `dir` counts as the original from the next start on. Returns whether it was a
+/// copy.
 fn accept_copy(dir: &Path) -> Result<bool, CliError> {
     let file: PathBuf = dir.join(NAME).join(WITNESS);
     let failed = |error: Error| CliError::failed(format!("{}: {error} (nothing was done)", file.display()));
@@ -71,7 +72,7 @@ fn accept_copy(dir: &Path) -> Result<bool, CliError> {
     let open: File = File::options().write(true).open(&file).map_err(failed)?;
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let Some(content) = vouch_for(&recorded, LogFiles::of(dir).created(WITNESS), now_ms) else { return Ok(false) };
-    // A new file would have another creation time.
+    // Write in place: copies are detected by the file's creation time, which a new file would change.
     open.write_all_at(&content, 0).and_then(|()| open.sync_all()).map_err(failed)?;
     Ok(true)
 }

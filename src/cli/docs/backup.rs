@@ -69,7 +69,7 @@ pub(super) fn backup(args: &BackupArgs, terminal: &Terminal) -> Result<(), CliEr
 /// Returns the newest log index and the collections at that index, with their options and index definitions.
 fn listed(target: &mut StoreTarget<'_>) -> Result<(u64, Vec<Value>), CliError> {
     let stats = target.client.collections();
-    let stats = target.well(stats)?;
+    let stats = target.or_fail(stats)?;
     let described = |it: &Value| {
         // An index that failed or was refused has no effect. A restore would only report it again.
         let works = |index: &&Value| {
@@ -119,7 +119,7 @@ impl Backup<'_, '_> {
                     query["filter"] = json!({ "_id": { "$gt": last } });
                     continue;
                 }
-                Err(problem) => return self.target.well(Err(problem)),
+                Err(problem) => return self.target.or_fail(Err(problem)),
             };
             let documents = page["documents"].as_array().map_or(&[][..], Vec::as_slice);
             for found in documents {
@@ -175,7 +175,7 @@ impl BackupChanges {
         while end.is_none_or(|end| self.through < end) {
             let request = HttpClientRequest::new("GET", "/v1/changes").query("after", &self.through.to_string());
             let reply = target.client.call(request).and_then(|reply: HttpResponse| reply.page("changes"));
-            let page = target.well(reply)?;
+            let page = target.or_fail(reply)?;
             let number = |value: &Value| value.as_u64().unwrap_or(0);
             let end = *end.get_or_insert(number(&page["index"]));
             for change in page["changes"].as_array().into_iter().flatten().filter(|it| number(&it["index"]) <= end) {

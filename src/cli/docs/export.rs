@@ -125,7 +125,7 @@ fn read_all(
     let bar = progress(None, "export", args.at.json || args.file.as_ref().is_none_or(|path| path.as_os_str() == "-"));
     loop {
         let page = pages.next(&mut target.client);
-        let page = target.well(page.map_err(|problem| {
+        let page = target.or_fail(page.map_err(|problem| {
             match &*problem.code {
                 "cursor_expired" => Problem {
                     message:
@@ -149,7 +149,7 @@ fn read_all(
 /// The names that lead to a value.
 type Field = Vec<String>;
 
-/// Documents that wait, because the header needs the fields of all.
+/// An export as a table. The documents are buffered in a temporary file, because the header needs the fields of all.
 struct TableExport {
     documents: HeldLines,
     fields: BTreeSet<Field>,

@@ -44,7 +44,7 @@ impl FieldCheckArgs {
         collection: &str,
         filter: Option<&Value>,
         patch: Option<&Value>,
-        once: &IdempotencyArgs,
+        idempotency: &IdempotencyArgs,
     ) -> Result<(), CliError> {
         if self.no_field_check {
             return Ok(());
@@ -53,10 +53,10 @@ impl FieldCheckArgs {
         let mut checked = filter.map_or(Ok(()), |filter| check_exclusions(client, collection, filter));
         checked = checked.and_then(|()| patch.map_or(Ok(()), |patch| check_dates(client, collection, patch)));
         // An earlier attempt with this key may have changed the fields. Its repetition must get the stored outcome.
-        if let Some(key) = once.key().filter(|_| checked.is_err()) {
+        if let Some(key) = idempotency.key().filter(|_| checked.is_err()) {
             checked = client.outcome(key).and_then(|outcome| if outcome["known"] == true { Ok(()) } else { checked });
         }
-        target.well(checked)
+        target.or_fail(checked)
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) struct StatusArgs {
 pub(super) fn status(args: &StatusArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open_to_read(terminal)?;
     let status = target.client.status();
-    let status = target.well(status)?;
+    let status = target.or_fail(status)?;
     if args.at.json {
         terminal.json(&status);
         return Ok(());
@@ -72,7 +72,7 @@ pub(super) fn members(args: &MembersArgs, terminal: &Terminal) -> Result<(), Cli
     };
     if let Some(node) = &args.remove {
         let removed = target.client.call(HttpClientRequest::new("DELETE", format!("/v1/members/{}", segment(node))));
-        target.well(removed.map_err(|problem| match problem.state {
+        target.or_fail(removed.map_err(|problem| match problem.state {
             Effect::Unknown => {
                 Problem { hint: "`docs members` shows whether the node is still a member".into(), ..problem }
             }
@@ -83,7 +83,7 @@ pub(super) fn members(args: &MembersArgs, terminal: &Terminal) -> Result<(), Cli
         }
     }
     let reply = target.client.call(HttpClientRequest::new("GET", "/v1/members"));
-    let value = target.well(reply.and_then(|reply| reply.value()))?;
+    let value = target.or_fail(reply.and_then(|reply| reply.value()))?;
     if args.at.json {
         terminal.json(&value);
         return Ok(());
@@ -114,7 +114,7 @@ pub(super) struct OutcomeArgs {
 pub(super) fn outcome(args: &OutcomeArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open_to_read(terminal)?;
     let outcome = target.client.outcome(args.key);
-    let outcome = target.well(outcome)?;
+    let outcome = target.or_fail(outcome)?;
     if args.at.json {
         terminal.json(&outcome);
     } else {

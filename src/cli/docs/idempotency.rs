@@ -1,4 +1,5 @@
-//! The options that repeat a write. Once the cluster has forgotten the key, a repetition would be a second write.
+//! The options for retrying a write with an idempotency key. A key expires: after that, a retry would be a second
+//! write.
 
 use super::key;
 use crate::base::error::Effect;
@@ -23,14 +24,15 @@ impl IdempotencyArgs {
         self.key
     }
 
-    /// Returns the user's key, and the end of the key that the write will have.
+    /// Returns the user's key, if any, and the time at which the write's key expires. Fails if that is too soon for
+    /// `timeout`.
     pub(super) fn checked(&self, timeout: Duration) -> Result<(Option<IdempotencyKey>, KeyUntil), Problem> {
         self.key_until.map_or(Ok(()), |until| until.check(timeout))?;
         Ok((self.key, self.key_until.unwrap_or_else(KeyUntil::of_new_key)))
     }
 }
 
-/// Adds the end of the key to the advice after an unknown outcome.
+/// Adds the key's expiry time to the advice after an unknown outcome.
 pub(super) fn with_key_until(mut problem: Problem, until: KeyUntil) -> Problem {
     if problem.effect() == Effect::Unknown {
         problem.hint += &format!("; beside --key, give --key-until {until}");

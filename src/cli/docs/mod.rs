@@ -162,7 +162,8 @@ fn failed_after_part(error: CliError, part: &str) -> CliError {
     CliError { status: status_after_part(error.status), message }
 }
 
-/// Returns whether the store has judged the write itself, so that the same key would get the same refusal.
+/// Returns whether the state machine has refused the write. It remembers that outcome, so a retry with the same
+/// idempotency key would get the same refusal.
 fn is_of_store(problem: &Problem) -> bool {
     matches!(problem.status, 400 | 404 | 409 | 412 | 413 | 422) || problem.code == "full"
 }

@@ -51,7 +51,7 @@ pub(super) struct ListArgs {
 pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open_to_read(terminal)?;
     let reply = target.client.call(args.level.of(HttpClientRequest::new("GET", "/v1/collections")));
-    let value = target.well(reply.and_then(|reply| reply.value()))?;
+    let value = target.or_fail(reply.and_then(|reply| reply.value()))?;
     if args.at.json {
         terminal.json(&value);
         return Ok(());
@@ -118,7 +118,7 @@ pub(super) fn get(args: &GetArgs, terminal: &Terminal) -> Result<(), CliError> {
         request = request.query("projection", fields);
     }
     let reply = target.client.call(request);
-    let text = target.well(reply.and_then(|reply| reply.compact()))?;
+    let text = target.or_fail(reply.and_then(|reply| reply.compact()))?;
     let parsed = LeanValue::parse(&text);
     let answer = parsed.root();
     let field = |name| answer.field(name).unwrap_or_default();
@@ -221,7 +221,7 @@ pub(super) fn find(args: &FindArgs, terminal: &Terminal) -> Result<(), CliError>
     let mut target = args.at.open_to_read(terminal)?;
     loop {
         let reply = target.client.call(args.query.request(&args.collection, "/find", &body));
-        let page = target.well(reply.and_then(|reply| reply.page("documents")))?;
+        let page = target.or_fail(reply.and_then(|reply| reply.page("documents")))?;
         for found in page["documents"].as_array().into_iter().flatten() {
             let (document, id, revision) = (document_text(found), &found["id"], &found["revision"]);
             if args.at.json {
@@ -263,7 +263,7 @@ pub(super) fn count(args: &CountArgs, terminal: &Terminal) -> Result<(), CliErro
     let body = args.query.body(terminal)?;
     let mut target = args.at.open_to_read(terminal)?;
     let reply = target.client.call(args.query.request(&args.collection, "/count", &body));
-    let value = target.well(reply.and_then(|reply| reply.value()))?;
+    let value = target.or_fail(reply.and_then(|reply| reply.value()))?;
     if args.at.json {
         terminal.json(&value);
     } else {
@@ -298,7 +298,7 @@ pub(super) fn explain(args: &ExplainArgs, terminal: &Terminal) -> Result<(), Cli
     body["limit"] = json!(args.limit);
     let mut target = args.at.open_to_read(terminal)?;
     let reply = target.client.call(args.query.request(&args.collection, "/explain", &body));
-    let value = target.well(reply.and_then(|reply| reply.value()))?;
+    let value = target.or_fail(reply.and_then(|reply| reply.value()))?;
     if args.at.json {
         terminal.json(&value);
     } else {
@@ -348,14 +348,15 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliErro
         (Err(problem), Some(name)) if problem.code == "no_collection" => {
             return Err(CliError::failed(format!("there is no collection '{name}': `nodewright docs list` shows all")));
         }
-        (reply, _) => Some(target.well(reply)?),
+        (reply, _) => Some(target.or_fail(reply)?),
     };
     let index =
         now.and_then(|now| now.headers.get(crate::service::documents::http::INDEX)?.to_str().ok()?.parse().ok());
-    // The watch below names an index, so the node takes it for a reconnection, and does not check its spelling.
+    // The watch below names a log index, so the node takes it for a reconnection, and skips its check for misspelled
+    // paths. Ask for that check here.
     if let (Some(name), Some(filter), None) = (&args.collection, &filter, args.after) {
         let checked = check_filter(&mut target.client, name, filter);
-        target.well(checked)?;
+        target.or_fail(checked)?;
     }
     let filter = filter.map(|it| it.to_string());
     let after = if args.state { None } else { args.after.or(index) };
@@ -477,7 +478,8 @@ pub(super) fn group(args: &GroupArgs, terminal: &Terminal) -> Result<(), CliErro
             body["fields"][field] = json!({ format!("${name}"): path });
         }
     }
-    // All other types sort after numbers, so the largest value shows whether a sum has left one out.
+    // Sums skip values that are no numbers. All other types sort after numbers, so an extra `$max` of each summed field
+    // reveals such a value.
     let room = FIELDS_MAX.saturating_sub(body["fields"].as_object().map_or(0, |fields| fields.len()));
     let added = BTreeSet::from_iter([joined(&args.sum), joined(&args.avg)].concat());
     let probes =
@@ -507,7 +509,7 @@ pub(super) fn group(args: &GroupArgs, terminal: &Terminal) -> Result<(), CliErro
 fn ask(request: HttpClientRequest, at: &StoreArgs, terminal: &Terminal) -> Result<Value, CliError> {
     let mut target = at.open_to_read(terminal)?;
     let reply = target.client.call(request);
-    target.well(reply.and_then(|reply| reply.value()))
+    target.or_fail(reply.and_then(|reply| reply.value()))
 }
 
 /// Prints the list `name` of the answer, one line for each row.

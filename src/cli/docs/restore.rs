@@ -65,7 +65,7 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
     let is_new = !args.at.has_store();
     let mut target = args.at.open_or_create_above(plan.index, terminal)?;
     let stats = target.client.collections();
-    let stats = target.well(stats)?;
+    let stats = target.or_fail(stats)?;
     let there = stats["collections"].as_array().into_iter().flatten().filter_map(|it| it["name"].as_str());
     let both: Vec<&str> = there.filter(|name| plan.collections.contains_key(*name)).collect();
     if let Some(first) = both.first() {
@@ -240,7 +240,8 @@ impl<'a> Restoring<'a, '_> {
         let plan = self.plan;
         for (name, collection) in &plan.collections {
             self.create(name, &collection.options)?;
-            // Over documents that have only a field such as `PM2.5`, the store refuses a new index of that path.
+            // Create indexes with a dot in a path before the documents. If the documents have only a field such as
+            // `PM2.5`, the store would later refuse such an index as a misspelling.
             let indexes = collection.indexes.as_array().into_iter().flatten();
             for index in indexes.filter(|index| index["fields"].to_string().contains('.')) {
                 let (route, request) = index_request(name, index);
@@ -286,10 +287,10 @@ impl<'a> Restoring<'a, '_> {
                 self.check_stop().and_then(|()| self.create_index(collection, spec))
             }
             reply => {
-                self.target.well(reply)?;
+                self.target.or_fail(reply)?;
                 loop {
                     self.check_stop()?;
-                    if let Some(built) = self.target.built(collection, index)? {
+                    if let Some(built) = self.target.poll_index(collection, index)? {
                         self.refused_indexes.extend(built.err().map(|why| RefusedIndex { collection, index, why }));
                         return Ok(());
                     }
@@ -309,7 +310,7 @@ impl<'a> Restoring<'a, '_> {
         if created {
             self.created.push(name);
         }
-        self.target.well(reply)?;
+        self.target.or_fail(reply)?;
         if created { Ok(()) } else { Err(CliError::failed(format!("another client has just created '{name}'"))) }
     }
 
@@ -323,12 +324,12 @@ impl<'a> Restoring<'a, '_> {
             return Ok(());
         }
         let added = self.inserts.add(name, document, &mut self.target.client);
-        self.target.well(added)
+        self.target.or_fail(added)
     }
 
     fn send(&mut self) -> Result<(), CliError> {
         let sent = self.inserts.send(&mut self.target.client);
-        self.target.well(sent)
+        self.target.or_fail(sent)
     }
 
     /// Drops the created collections, so that the restore can be tried again. Returns `failure` with the result of this
@@ -456,7 +457,7 @@ impl<'a> Inserts<'a> {
                 }
                 Err(problem) => problem,
             };
-            // A problem names no position for the first write.
+            // An error omits the position if the first write of the batch has failed.
             let at: usize = problem.write.unwrap_or(0);
             match problem.code.as_str() {
                 "exists" if at < pending.len() => {

@@ -29,7 +29,7 @@ const CLUSTER_FILE: &str = "cluster.json";
 /// Name of the node that opens a store in this process.
 const EMBEDDED: &str = "embedded";
 /// Interval between checks whether opening the store has failed.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Location of the store, and request options
 #[derive(clap::Args, Clone, Debug)]
@@ -144,7 +144,7 @@ impl StoreArgs {
         // The log keeps the state of a service only after its first command, so send one without an effect. Otherwise,
         // the store would forget where its history begins, and a watch with an old token would not start anew.
         let used = target.client.drop_collection("restore");
-        target.well(used)?;
+        target.or_fail(used)?;
         // Only an existing log can be continued at another index, so the empty store is opened a second time.
         drop(target);
         self.open_here(dir, false, Some(new_group(GroupSource::Log, last, None)), terminal)
@@ -235,7 +235,7 @@ impl StoreArgs {
             let why = format!("--token-file is for running nodes, and {} is opened here", dir.display());
             return Err(CliError::usage(format!("{why}: leave it out (nothing was done)")));
         }
-        // Once the node leads, its log marks the folder.
+        // The claim is needed only until the node has written its log, which then keeps other stores out.
         let _claim = FolderClaim::take(dir, Layout::Node)?;
         let mut node = Node::new(EMBEDDED, 0, 1);
         let (_, token) = node.temporary_credentials().map_err(CliError::failed)?;
@@ -265,7 +265,7 @@ impl StoreArgs {
             return Err(CliError::failed("the store does not answer"));
         };
         let target = self.target(HttpClient::new([address.to_string()]).token(token), Some(running), terminal);
-        target.led(self.timeout)?;
+        target.await_leader(self.timeout)?;
         if let Some(founded) = target
             .embedded
             .as_ref()
@@ -318,13 +318,13 @@ impl StoreTarget<'_> {
     /// Returns the id of the store's log. Nodes of version 0.3.0 do not tell it.
     pub(super) fn cluster_id(&mut self) -> Result<Option<String>, CliError> {
         let status = self.client.status();
-        Ok(self.well(status)?["log"]["cluster"].as_str().map(String::from))
+        Ok(self.or_fail(status)?["log"]["cluster"].as_str().map(String::from))
     }
 
     /// Returns `None` while an index is being built, after a short pause. Then returns why the build was refused, if it was.
-    pub(super) fn built(&mut self, collection: &str, name: &str) -> Result<Option<Result<(), String>>, CliError> {
+    pub(super) fn poll_index(&mut self, collection: &str, name: &str) -> Result<Option<Result<(), String>>, CliError> {
         let reply = self.client.call(client::HttpClientRequest::new("GET", collection_path(collection, "")));
-        let stats = self.well(reply.and_then(|reply| reply.value()))?;
+        let stats = self.or_fail(reply.and_then(|reply| reply.value()))?;
         let mut indexes = stats["indexes"].as_array().into_iter().flatten();
         let Some(state) = indexes.find(|index| index["spec"]["name"] == name).map(|index| &index["state"]) else {
             return Ok(Some(Err("it was dropped".into())));
@@ -338,7 +338,7 @@ impl StoreTarget<'_> {
 
     /// If the store was opened in this process, waits until its single node leads, and has applied its log. Loading
     /// does not count against `timeout`.
-    fn led(&self, timeout: Duration) -> Result<(), CliError> {
+    fn await_leader(&self, timeout: Duration) -> Result<(), CliError> {
         /// Even a single node waits for its election timer, which a short time limit for requests must not cut off.
         const ELECTION: Duration = Duration::from_secs(5);
         let Some(running) = &self.embedded else { return Ok(()) };
@@ -353,7 +353,7 @@ impl StoreTarget<'_> {
                 Ok(status) if status.leads && status.applied >= status.commit => return Ok(()),
                 Ok(status) if status.replica != 0 && status.applied == applied => {}
                 Err(_) if running.handle().has_stopped() => {}
-                // The node reads its folder, applies its log, or is too busy with that to answer.
+                // The node is still loading, or is too busy with that to answer. Restart the timeout.
                 status => (until, applied) = (Instant::now() + timeout, status.map_or(applied, |it| it.applied)),
             }
             if let Some(LogLoading { done, total }) = std::iter::from_fn(|| loading.next_timeout(Duration::ZERO)).last()
@@ -365,12 +365,12 @@ impl StoreTarget<'_> {
                 let message = format!("{why}: if this folder belongs to a cluster, start its nodes and use --at");
                 return Err(CliError { status: 4, message });
             }
-            leaders.next_timeout(LOOK);
+            leaders.next_timeout(POLL_INTERVAL);
         }
     }
 
     /// Returns the answer, or converts its problem to an error with the matching exit status.
-    pub(super) fn well<T>(&self, answer: Result<T, Problem>) -> Result<T, CliError> {
+    pub(super) fn or_fail<T>(&self, answer: Result<T, Problem>) -> Result<T, CliError> {
         answer.map_err(|problem| failed(&problem, self.json, self.terminal))
     }
 }
@@ -408,7 +408,7 @@ impl Pages {
         }
     }
 
-    /// Lets the node keep the state until the last page, however much is written.
+    /// Asks the node to keep its snapshot of the collection until the last page, however much is written meanwhile.
     pub(super) fn held(self) -> Self {
         Pages { is_held: true, ..self }
     }
@@ -419,7 +419,8 @@ impl Pages {
         let request = HttpClientRequest::new("POST", &self.path).json(query).idempotent();
         let request = if self.is_held { request.header(crate::service::documents::http::HOLD, "yes") } else { request };
         let mut reply = client.call(request.clone());
-        // After a broken connection the client has moved on, but only the first node holds the state.
+        // After a broken connection, the client uses the next node, but only the first one has the snapshot. Try each
+        // node once.
         for _ in 1..client.round() {
             if reply.as_ref().is_err_and(|problem| problem.code == "cursor_expired") {
                 client.leave_node();

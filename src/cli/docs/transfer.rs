@@ -3,7 +3,7 @@
 
 use crate::base::error::Effect;
 use crate::cli::CliError;
-use crate::cli::output_file::{OutputFile, unwritten};
+use crate::cli::output_file::{OutputFile, write_error};
 use crate::cli::terminal::styled_bar;
 use crate::service::documents::BATCH_BYTES_MAX;
 use crate::service::documents::http::Problem;
@@ -42,7 +42,7 @@ impl LineOutput {
     }
 
     pub(super) fn line(&mut self, text: &str) -> Result<(), CliError> {
-        writeln!(self.file, "{text}").map_err(|error| unwritten(&self.path, &error))
+        writeln!(self.file, "{text}").map_err(|error| write_error(&self.path, &error))
     }
 
     /// Returns whether a write may wait for a reader.
@@ -50,13 +50,13 @@ impl LineOutput {
         self.file.is_stream()
     }
 
-    /// Returns a place for lines that this output gets later.
+    /// Returns a temporary file for lines that this output gets later.
     pub(super) fn hold(&self) -> Result<HeldLines, CliError> {
         self.file.scratch().map(|file| HeldLines(BufWriter::new(file))).map_err(not_held)
     }
 
     pub(super) fn finish(self) -> Result<(), CliError> {
-        self.file.finish().map_err(|error| unwritten(&self.path, &error))
+        self.file.finish().map_err(|error| write_error(&self.path, &error))
     }
 }
 

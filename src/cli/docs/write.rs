@@ -27,19 +27,19 @@ impl StoreTarget<'_> {
     pub(super) fn write(
         &mut self,
         request: HttpClientRequest,
-        once: &IdempotencyArgs,
+        idempotency: &IdempotencyArgs,
     ) -> Result<HttpResponse, CliError> {
-        let reply = self.send_write(request, once);
-        self.well(reply)
+        let reply = self.send_write(request, idempotency);
+        self.or_fail(reply)
     }
 
     /// As [`StoreTarget::write`], for a caller that adds its own advice to a problem.
     pub(super) fn send_write(
         &mut self,
         request: HttpClientRequest,
-        once: &IdempotencyArgs,
+        idempotency: &IdempotencyArgs,
     ) -> Result<HttpResponse, Problem> {
-        let (key, until) = once.checked(self.timeout)?;
+        let (key, until) = idempotency.checked(self.timeout)?;
         match key {
             Some(key) => self.client.idempotency_key(key),
             None => self.client.unused_key(NumberedKeys::new(new_key() as u64).next_key().unwrap_or_else(new_key)),
@@ -49,7 +49,7 @@ impl StoreTarget<'_> {
 
     /// Prints the result of a write. `words` builds the human-readable text.
     fn show(&self, reply: &HttpResponse, words: impl FnOnce(&Value) -> String) -> Result<(), CliError> {
-        self.show_result(&self.well(reply.value())?, words);
+        self.show_result(&self.or_fail(reply.value())?, words);
         Ok(())
     }
 
@@ -79,7 +79,7 @@ pub(super) struct CreateArgs {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     expire_after: Option<Duration>,
     #[command(flatten)]
-    once: IdempotencyArgs,
+    idempotency: IdempotencyArgs,
     #[command(flatten)]
     at: StoreArgs,
 }
@@ -90,8 +90,10 @@ pub(super) fn create(args: &CreateArgs, terminal: &Terminal) -> Result<(), CliEr
         Some(time) => json!({ "expire_after_ms": time.as_millis() as u64 }),
         None => json!({}),
     };
-    let reply = target
-        .write(HttpClientRequest::new("PUT", collection_path(&args.collection, "")).json(&options), &args.once)?;
+    let reply = target.write(
+        HttpClientRequest::new("PUT", collection_path(&args.collection, "")).json(&options),
+        &args.idempotency,
+    )?;
     if args.expire_after.is_some() && target.is_embedded() {
         terminal.note("documents grow older only while `nodewright docs serve` or a program runs this store");
     }
@@ -107,14 +109,15 @@ pub(super) struct DropArgs {
     /// Name of the collection
     collection: String,
     #[command(flatten)]
-    once: IdempotencyArgs,
+    idempotency: IdempotencyArgs,
     #[command(flatten)]
     at: StoreArgs,
 }
 
 pub(super) fn drop(args: &DropArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open(terminal)?;
-    let reply = target.write(HttpClientRequest::new("DELETE", collection_path(&args.collection, "")), &args.once)?;
+    let reply =
+        target.write(HttpClientRequest::new("DELETE", collection_path(&args.collection, "")), &args.idempotency)?;
     target.show(&reply, |it| {
         format!("{} {}", args.collection, if it["changed"] == true { "dropped" } else { "does not exist" })
     })
@@ -143,7 +146,7 @@ pub(super) struct IndexArgs {
     #[arg(long, conflicts_with_all = ["fields", "unique", "sparse"])]
     drop: bool,
     #[command(flatten)]
-    once: IdempotencyArgs,
+    idempotency: IdempotencyArgs,
     #[command(flatten)]
     at: StoreArgs,
 }
@@ -171,11 +174,11 @@ pub(super) fn index(args: &IndexArgs, terminal: &Terminal) -> Result<(), CliErro
         HttpClientRequest::new("PUT", path)
             .json(&json!({ "fields": joined(&args.fields), "unique": args.unique, "sparse": args.sparse }))
     };
-    let reply = target.write(request, &args.once)?;
+    let reply = target.write(request, &args.idempotency)?;
     // A store in this process would stop before the index is built.
     let waits: bool = target.is_embedded() && !args.drop;
-    let mut looks = std::iter::repeat_with(|| target.built(&args.collection, &args.index).transpose());
-    let built = waits.then(|| looks.find_map(|look| look)).flatten().transpose();
+    let mut polls = std::iter::repeat_with(|| target.poll_index(&args.collection, &args.index).transpose());
+    let built = waits.then(|| polls.find_map(|poll| poll)).flatten().transpose();
     if let Some(Err(why)) = built.map_err(|error| failed_after_part(error, "the index exists, but may not be built"))? {
         return Err(CliError::failed(format!("the index '{}' was not created: {why}", args.index)));
     }
@@ -209,7 +212,7 @@ pub(super) struct AddArgs {
     #[arg(long)]
     no_convert: bool,
     #[command(flatten)]
-    once: IdempotencyArgs,
+    idempotency: IdempotencyArgs,
     #[command(flatten)]
     at: StoreArgs,
 }
@@ -228,17 +231,19 @@ pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), CliError> {
         Err(several) => [b"[", &several.join(&b',')[..], b"]"].concat(),
     };
     // A write that is certain to be refused must not create its collection.
-    let checked =
-        args.once.checked(args.at.timeout).and_then(|_| if args.create { check_documents(&body) } else { Ok(()) });
+    let checked = args
+        .idempotency
+        .checked(args.at.timeout)
+        .and_then(|_| if args.create { check_documents(&body) } else { Ok(()) });
     checked.map_err(|problem| failed(&problem, args.at.json, terminal))?;
     let mut target = if args.create { args.at.open_or_create(terminal)? } else { args.at.open(terminal)? };
     if args.create {
         let created = ensure_collection(&mut target.client, &args.collection);
-        target.well(created)?;
+        target.or_fail(created)?;
     }
     let reply = target.write(
         HttpClientRequest::new("POST", collection_path(&args.collection, "/documents")).body(body),
-        &args.once,
+        &args.idempotency,
     )?;
     conversions.lines().for_each(|line| terminal.note(&line));
     target.show(&reply, |it| match it["results"].as_array() {
@@ -290,7 +295,7 @@ pub(super) struct PatchArgs {
     #[command(flatten)]
     field_check: FieldCheckArgs,
     #[command(flatten)]
-    once: IdempotencyArgs,
+    idempotency: IdempotencyArgs,
     #[command(flatten)]
     at: StoreArgs,
 }
@@ -307,12 +312,16 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
                 (read_json("the filter", filter, terminal)?, read_json("the patch", patch, terminal)?);
             let body = json!({ "filter": filter, "patch": patch, "upsert": args.upsert });
             let mut target = args.batches.open(&args.at, terminal)?;
-            args.field_check.check(&mut target, &args.collection, Some(&filter), Some(&patch), &args.once)?;
+            args.field_check.check(&mut target, &args.collection, Some(&filter), Some(&patch), &args.idempotency)?;
             if let Some(run) = args.batches.dry_run(&args.collection, &body) {
                 return run.show(&mut target);
             }
-            let sum =
-                args.batches.write(&mut target, &collection_path(&args.collection, "/patch"), body, &args.once)?;
+            let sum = args.batches.write(
+                &mut target,
+                &collection_path(&args.collection, "/patch"),
+                body,
+                &args.idempotency,
+            )?;
             target.show_result(&sum, describe);
             return Ok(());
         }
@@ -327,8 +336,8 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
         _ => return Err(CliError::usage("give either an id and a patch, or --where FILTER and a patch")),
     };
     let mut target = args.at.open(terminal)?;
-    args.field_check.check(&mut target, &args.collection, None, Some(&patch), &args.once)?;
-    let reply = target.write(request, &args.once)?;
+    args.field_check.check(&mut target, &args.collection, None, Some(&patch), &args.idempotency)?;
+    let reply = target.write(request, &args.idempotency)?;
     target.show(&reply, describe)
 }
 
@@ -357,7 +366,7 @@ pub(super) struct DeleteArgs {
     #[command(flatten)]
     field_check: FieldCheckArgs,
     #[command(flatten)]
-    once: IdempotencyArgs,
+    idempotency: IdempotencyArgs,
     #[command(flatten)]
     at: StoreArgs,
 }
@@ -367,11 +376,12 @@ pub(super) fn delete(args: &DeleteArgs, terminal: &Terminal) -> Result<(), CliEr
     if let Some((name, text)) = filter.or(args.exact.as_ref().map(|text| ("exact", text))) {
         let body = json!({ name: read_json("the filter", text, terminal)? });
         let mut target = args.batches.open(&args.at, terminal)?;
-        args.field_check.check(&mut target, &args.collection, body.get("filter"), None, &args.once)?;
+        args.field_check.check(&mut target, &args.collection, body.get("filter"), None, &args.idempotency)?;
         if let Some(run) = args.batches.dry_run(&args.collection, &body) {
             return run.show(&mut target);
         }
-        let sum = args.batches.write(&mut target, &collection_path(&args.collection, "/delete"), body, &args.once)?;
+        let sum =
+            args.batches.write(&mut target, &collection_path(&args.collection, "/delete"), body, &args.idempotency)?;
         target.show_result(&sum, |it| format!("{} deleted", it["deleted"]));
         return Ok(());
     }
@@ -392,7 +402,7 @@ pub(super) fn delete(args: &DeleteArgs, terminal: &Terminal) -> Result<(), CliEr
         }
     };
     let mut target = args.at.open(terminal)?;
-    let reply = target.write(request, &args.once)?;
+    let reply = target.write(request, &args.idempotency)?;
     target.show(&reply, |it| {
         let deleted = match it["results"].as_array() {
             Some(results) => results.iter().filter_map(|one| one["deleted"].as_u64()).sum(),
@@ -428,7 +438,7 @@ pub(super) struct FirstArgs {
     #[arg(long, value_name = "PATHS", allow_hyphen_values = true, value_parser = paths)]
     fields: Option<String>,
     #[command(flatten)]
-    once: IdempotencyArgs,
+    idempotency: IdempotencyArgs,
     #[command(flatten)]
     at: StoreArgs,
 }
@@ -478,11 +488,13 @@ fn write_first(
     (body["sort"], body["projection"]) = (json!(args.sort), json!(args.fields));
     let mut target = args.at.open(terminal)?;
     if let Some(field_check) = field_check {
-        field_check.check(&mut target, &args.collection, None, body.get("patch"), &args.once)?;
+        field_check.check(&mut target, &args.collection, None, body.get("patch"), &args.idempotency)?;
     }
-    let reply = target
-        .write(HttpClientRequest::new("POST", collection_path(&args.collection, route)).json(&body), &args.once)?;
-    let text = target.well(reply.compact())?;
+    let reply = target.write(
+        HttpClientRequest::new("POST", collection_path(&args.collection, route)).json(&body),
+        &args.idempotency,
+    )?;
+    let text = target.or_fail(reply.compact())?;
     let parsed = LeanValue::parse(&text);
     let result = parsed.root();
     let is_found = result.field("id").is_some_and(|id| !id.is_null());

@@ -83,14 +83,14 @@ impl BatchArgs {
         target: &mut StoreTarget<'_>,
         path: &str,
         mut body: Value,
-        once: &IdempotencyArgs,
+        idempotency: &IdempotencyArgs,
     ) -> Result<Value, CliError> {
         if !self.is_batched() {
-            let reply = target.send_write(HttpClientRequest::new("POST", path).json(&body), once);
+            let reply = target.send_write(HttpClientRequest::new("POST", path).json(&body), idempotency);
             return target
-                .well(reply.and_then(|reply| reply.value()).map_err(|problem| with_batches_hint(problem, &body)));
+                .or_fail(reply.and_then(|reply| reply.value()).map_err(|problem| with_batches_hint(problem, &body)));
         }
-        let (key, key_until) = target.well(once.checked(target.timeout))?;
+        let (key, key_until) = target.or_fail(idempotency.checked(target.timeout))?;
         let key = key.unwrap_or_else(new_key);
         let mut position = Position { after: self.after.clone(), limit: self.limit, key, key_until, sum: Value::Null };
         // Ctrl-C waits for the running batch. Otherwise, nobody would know where to continue.
@@ -105,7 +105,7 @@ impl BatchArgs {
                 Ok(batch) => position.advance(batch),
                 Err(mut problem) if position.sum.is_null() => {
                     if problem.effect() == Effect::Unknown {
-                        // The key's outcome would say "done" when only the first batch is.
+                        // Replace the usual hint: `docs outcome` would say "done" although only the first batch is.
                         problem.hint = format!(
                             "ask again with the idempotency key {key:032x}, which also writes any further batches"
                         );
@@ -117,7 +117,8 @@ impl BatchArgs {
                 }
                 Err(mut problem) => {
                     if problem.effect() == Effect::Unknown {
-                        // Its key without its position would write the earlier batches again.
+                        // Replace the usual hint: a retry with the key but without `--after` would write the earlier
+                        // batches again.
                         problem.hint =
                             "it may be written too; with the options below, it takes effect only once".into();
                     }
@@ -252,7 +253,7 @@ impl Forecast {
 impl DryRun<'_> {
     pub(super) fn show(&self, target: &mut StoreTarget<'_>) -> Result<(), CliError> {
         let forecast = self.forecast(&mut target.client);
-        let (forecast, terminal) = (target.well(forecast)?, target.terminal);
+        let (forecast, terminal) = (target.or_fail(forecast)?, target.terminal);
         if target.json {
             terminal.json(&forecast);
             return Ok(());
@@ -283,7 +284,7 @@ impl DryRun<'_> {
         let wanted =
             self.after.map_or(filter.to_json(), |id| json!({ "$and": [filter.to_json(), { ID: { "$gt": id } }] }));
         let pages = Pages::new(self.collection, &wanted, None);
-        // The node frees a held state at the last page, which a limit may never reach.
+        // The node releases a held snapshot only at the last page, which a run with a limit may never reach.
         let mut pages = if self.limit.is_some() || self.is_atomic { pages } else { pages.held() };
         let (mut forecast, limit) = (Forecast { dry_run: true, ..Forecast::default() }, self.limit.unwrap_or(u64::MAX));
         let unix_ms = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);

@@ -6,7 +6,7 @@ mod run;
 
 use super::terminal::Terminal;
 use super::values::{NodeTime, Span, duration, rate, show};
-use super::verdict::tell;
+use super::verdict::print_verdict;
 use super::{CliError, payload};
 use crate::protocol::delivery::Delivery;
 use std::path::PathBuf;
@@ -85,8 +85,8 @@ pub struct Args {
 pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
     let json = args.json;
     let outcome = run_plan(&MeshPlan::new(args)?, terminal, json)?;
-    tell(terminal, json, &outcome.verdict, &outcome.totals, &outcome.findings);
-    if outcome.verdict.ok() { Ok(()) } else { Err(CliError::told()) }
+    print_verdict(terminal, json, &outcome.verdict, &outcome.totals, &outcome.findings);
+    if outcome.verdict.ok() { Ok(()) } else { Err(CliError::already_reported()) }
 }
 
 /// A fault to inject. The value is the index of the node, counted from 0.

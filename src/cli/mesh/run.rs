@@ -224,7 +224,7 @@ impl MeshRun<'_> {
                 && at <= now
             {
                 for number in 0..self.plan.nodes {
-                    self.children.order(number, NodeCommand::Cut);
+                    self.children.send(number, NodeCommand::Cut);
                 }
                 cut = Some(at + every);
             }
@@ -243,7 +243,7 @@ impl MeshRun<'_> {
                 self.mark(number, trace::TraceEvent::Resumed);
                 self.signal(number, Signal::CONT);
             }
-            self.children.order(number, NodeCommand::Hush);
+            self.children.send(number, NodeCommand::StopBroadcasting);
         }
         self.say("", "no more broadcasts; waiting for messages in flight", Colour::Dim);
         let all_quiet = |run: &Self| {
@@ -253,7 +253,7 @@ impl MeshRun<'_> {
         for number in 0..self.plan.nodes {
             if self.children.processes.is_running(number) && !self.nodes[number].quiet {
                 let timeout = DRAIN_TIMEOUT.as_secs();
-                self.find("unquiet", number, format!("its broadcasts did not all arrive within {timeout} s"));
+                self.add_finding("unquiet", number, format!("its broadcasts did not all arrive within {timeout} s"));
             }
         }
     }
@@ -261,14 +261,14 @@ impl MeshRun<'_> {
     /// Stops the nodes.
     fn stop(&mut self) {
         for number in 0..self.plan.nodes {
-            self.children.order(number, NodeCommand::Stop);
+            self.children.send(number, NodeCommand::Stop);
         }
         let down = |run: &Self| (0..run.plan.nodes).all(|number| !run.children.processes.is_running(number));
         self.listen_until(Instant::now() + STOP_TIMEOUT, down);
         for number in 0..self.plan.nodes {
             // A node that is not quiet has its finding already, and still waits for its messages.
             if self.children.processes.is_running(number) && self.nodes[number].quiet {
-                self.find("crashed", number, format!("it did not stop within {} s", STOP_TIMEOUT.as_secs()));
+                self.add_finding("crashed", number, format!("it did not stop within {} s", STOP_TIMEOUT.as_secs()));
             }
         }
     }
@@ -286,7 +286,7 @@ impl MeshRun<'_> {
                 // A late event from a killed process.
                 Ok(MeshInput::Report(..) | MeshInput::Closed(..)) => {}
                 Ok(MeshInput::Interrupt) if self.interrupted => {
-                    self.find("crashed", 0, "interrupted twice: the nodes are killed".to_string());
+                    self.add_finding("crashed", 0, "interrupted twice: the nodes are killed".to_string());
                     for number in 0..self.plan.nodes {
                         self.kill(number);
                     }
@@ -346,7 +346,7 @@ impl MeshRun<'_> {
             Err(error) => format!("cannot wait for its process: {error}"),
         };
         let log = self.children.processes.log_tail(number);
-        self.find("crashed", number, format!("{ended}{log}"));
+        self.add_finding("crashed", number, format!("{ended}{log}"));
     }
 
     fn perform(&mut self, action: FaultAction) -> Result<(), CliError> {
@@ -381,7 +381,7 @@ impl MeshRun<'_> {
         match self.children.processes.kill(number) {
             // Recorded after the kill, so that no event of the process has a later time.
             Ok(()) => self.mark(number, trace::TraceEvent::Crashed),
-            Err(error) => self.find("crashed", number, format!("it cannot be killed: {error}")),
+            Err(error) => self.add_finding("crashed", number, format!("it cannot be killed: {error}")),
         }
     }
 
@@ -393,11 +393,11 @@ impl MeshRun<'_> {
 
     fn signal(&mut self, number: usize, signal: Signal) {
         if let Err(error) = self.children.processes.signal(number, signal) {
-            self.find("crashed", number, format!("it cannot be signalled: {error}"));
+            self.add_finding("crashed", number, format!("it cannot be signalled: {error}"));
         }
     }
 
-    fn find(&mut self, finding: &'static str, number: usize, what: String) {
+    fn add_finding(&mut self, finding: &'static str, number: usize, what: String) {
         let node = self.children.nodes[number].name.clone();
         self.findings.push(Finding { finding, node, what });
     }
@@ -577,9 +577,9 @@ impl Children {
 
     /// Sends a command to a node. A node that has just ended does not receive the command;
     /// its end is reported separately.
-    fn order(&mut self, number: usize, order: NodeCommand) {
-        if let Err(error) = self.processes.tell(number, order.line()) {
-            log::debug!("{} did not receive '{}': {error}", self.nodes[number].name, order.line());
+    fn send(&mut self, number: usize, command: NodeCommand) {
+        if let Err(error) = self.processes.send_line(number, command.line()) {
+            log::debug!("{} did not receive '{}': {error}", self.nodes[number].name, command.line());
         }
     }
 }

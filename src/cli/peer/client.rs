@@ -2,7 +2,7 @@
 
 use super::control::{HOW_TO_CONTINUE, PeerCommand};
 use super::lists::{count, relative, route};
-use super::viewer::Delivery;
+use super::viewer::Viewer;
 use crate::cli::terminal::styled_bar;
 use crate::runtime::stop_signals::on_stop_signal;
 
@@ -28,16 +28,16 @@ pub(super) fn run(
     terminal: &Terminal,
 ) -> Result<(), CliError> {
     // A wrong destination must be found before a view is used.
-    let delivery = match &command {
+    let viewer = match &command {
         PeerCommand::Inspect { file } => return inspect(file, json, terminal),
-        PeerCommand::View { out: Some(path), .. } => Some(Delivery::open(Some(path))?),
+        PeerCommand::View { out: Some(path), .. } => Some(Viewer::open(Some(path))?),
         PeerCommand::View { .. } if json || !io::stdout().is_terminal() || !io::stdin().is_terminal() => {
             return Err(CliError::usage(
                 "there is no terminal for the picture (nothing was counted): look at it in a terminal or on the peer's \
                  page. If the owner allows saving, --out FILE writes it to a file",
             ));
         }
-        PeerCommand::View { .. } => Some(Delivery::open(None)?),
+        PeerCommand::View { .. } => Some(Viewer::open(None)?),
         _ => None,
     };
     await_start(&options.profile, options.timeout, || connect(&options.profile).is_ok());
@@ -60,7 +60,7 @@ pub(super) fn run(
         ControlRequest { command, timeout: options.timeout, dir: std::env::current_dir().unwrap_or_default() };
     control::send(&socket, &request).map_err(|error| CliError::failed(format!("cannot send the command: {error}")))?;
     socket.set_read_timeout(Some(options.timeout + Duration::from_secs(2))).map_err(lost)?;
-    show_messages(BufReader::new(socket), delivery, json, terminal)
+    show_messages(BufReader::new(socket), viewer, json, terminal)
 }
 
 fn connect(profile: &Path) -> io::Result<UnixStream> {
@@ -77,7 +77,7 @@ pub(in crate::cli) fn list_now(profile: &Path, timeout: Duration) -> io::Result<
 
 fn show_messages(
     mut peer: BufReader<UnixStream>,
-    mut delivery: Option<Delivery>,
+    mut viewer: Option<Viewer>,
     json: bool,
     terminal: &Terminal,
 ) -> Result<(), CliError> {
@@ -85,7 +85,7 @@ fn show_messages(
     let (mut bar, mut view) = (None, <(serde_json::Value, String)>::default());
     let unexpected = || lost(io::Error::from(io::ErrorKind::InvalidData));
     loop {
-        if delivery.as_mut().is_some_and(Delivery::close_on_request) {
+        if viewer.as_mut().is_some_and(Viewer::close_on_request) {
             terminal.line(&view.1);
             return Ok(());
         }
@@ -107,18 +107,18 @@ fn show_messages(
             ControlMessage::Summary(_) if json => {}
             ControlMessage::Summary(text) => terminal.line(&text),
             ControlMessage::Offer(bytes) => {
-                delivery.as_mut().ok_or_else(unexpected)?.make_room(bytes)?;
+                viewer.as_mut().ok_or_else(unexpected)?.reserve_space(bytes)?;
                 control::send(peer.get_ref(), &Ready).map_err(lost)?;
             }
             ControlMessage::Picture(bytes, value, text) => {
                 (bar, view) = (None, (value, text));
                 let mut picture = vec![0; bytes as usize];
                 peer.read_exact(&mut picture).map_err(lost)?;
-                delivery.as_mut().ok_or_else(unexpected)?.prepare(picture)?;
+                viewer.as_mut().ok_or_else(unexpected)?.prepare(picture)?;
                 control::send(peer.get_ref(), &Ready).map_err(lost)?;
             }
             ControlMessage::Taken => {
-                if let Some(path) = delivery.as_mut().ok_or_else(unexpected)?.show(&view.1)? {
+                if let Some(path) = viewer.as_mut().ok_or_else(unexpected)?.show(&view.1)? {
                     terminal.report(json, &view.0, &format!("Wrote {}. {}", path.display(), view.1));
                     return Ok(());
                 }

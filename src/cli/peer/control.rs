@@ -46,7 +46,7 @@ pub(super) enum ControlMessage {
     End(u8, String),
 }
 
-/// The answer of a client that can take the next step of a look.
+/// The answer of a client that is ready for the next step of a view.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Ready;
 

@@ -102,7 +102,8 @@ fn answer(client: UnixStream, peer: &Peer) -> io::Result<()> {
         return control::send(&client, &ControlMessage::End(2, problem.into()));
     };
     let execution = Execution::new(peer, timeout, dir, client);
-    // A request may have waited through a pause. If its client has given up, it could undo later commands.
+    // The request may have been queued while this process was suspended. If its client has given up, drop it: it could
+    // undo later commands.
     if execution.send_progress().is_err() {
         return Ok(());
     }
@@ -179,7 +180,7 @@ impl Execution {
         control::send(&client, message).and_then(|()| client.write_all(bytes)).map_err(CliError::failed)
     }
 
-    /// Sends a step of a look, and waits until the client is ready for the next step.
+    /// Sends one step of a view, and waits until the client is ready for the next.
     fn send_step(&self, message: &ControlMessage, bytes: &[u8]) -> Result<(), CliError> {
         self.send(message, bytes)?;
         let client = self.client.socket().try_clone().map_err(CliError::failed)?;
@@ -349,11 +350,11 @@ impl Execution {
                     self.send(&ControlMessage::Problem(json, message), &[])?;
                 }
             }
-            if !outcomes.may_go_on() {
+            if !outcomes.should_continue() {
                 break;
             }
         }
-        let sum = outcomes.sum("done");
+        let sum = outcomes.summary("done");
         outcomes.finish("done", HOW_TO_CONTINUE)?;
         self.send(&ControlMessage::Summary(format!("{sum}.")), &[])
     }
@@ -403,7 +404,7 @@ impl Execution {
     }
 
     fn describe_grant(&self, picture: PictureId, viewer: PersonId) -> Result<(Value, String), CliError> {
-        // The change is done. Its old numbers would make the user repeat it.
+        // The change is done. Without a fresh catalog, print no numbers: outdated ones would make the user repeat it.
         if self.refresh_briefly().is_err() {
             let text: &str = "Done. The new numbers cannot be read now: `list` shows them when the cluster answers.";
             return Ok((json!({ "picture": picture, "viewer": viewer }), text.into()));
@@ -437,7 +438,8 @@ impl Execution {
     fn view(&self, name: &str, saves: bool, only_cover: bool) -> Result<(), CliError> {
         let kept = self.peer.status()?.kept_views;
         let candidates = if only_cover { Candidates::WithCover } else { Candidates::Viewable(&kept) };
-        // An owner can look at an own picture without the cluster. With the cluster, a namesake may have been granted.
+        // An owner can view an own picture offline. If the cluster is reachable, refresh all the same: a picture with
+        // the same title may have been granted since.
         let is_own = |catalog: &Catalog| {
             let found = candidates.find(catalog, name).ok().and_then(|id| catalog.picture(id));
             found.is_some_and(|picture| picture.owner == catalog.me)
@@ -514,7 +516,8 @@ enum Candidates<'a> {
 impl Candidates<'_> {
     fn find(self, catalog: &Catalog, name: &str) -> Result<PictureId, SharingError> {
         match catalog.find_picture_among(name, |picture| self.has(catalog, picture)) {
-            // The peer knows the exact reason why it refuses a single picture.
+            // No candidate has this name. If exactly one other picture has it, go on with that one: the peer then gives
+            // the exact reason for its refusal.
             Err(SharingError::Refused(_)) => catalog.find_picture(name).map_err(|error| match error {
                 SharingError::Refused(_) => error,
                 _ => self.refusal().into(),
@@ -541,7 +544,7 @@ impl Candidates<'_> {
         }
     }
 
-    /// Returns the reason why none of several namesakes fits.
+    /// Returns the reason why none of several pictures with the same title fits.
     fn refusal(self) -> Refusal {
         match self {
             Candidates::Own => Refusal::NotOwner,

@@ -50,7 +50,7 @@ enum Step {
     Closed,
 }
 
-pub(super) struct Delivery {
+pub(super) struct Viewer {
     /// `None` for the terminal.
     path: Option<PathBuf>,
     shared: Arc<Mutex<Shared>>,
@@ -60,7 +60,7 @@ pub(super) struct Delivery {
     screen: Option<Screen>,
 }
 
-impl Delivery {
+impl Viewer {
     /// Opens the destination, and takes over Ctrl-C.
     pub(super) fn open(path: Option<&Path>) -> Result<Self, CliError> {
         let unusable = |path, error| CliError::usage(format!("cannot create {path:?}: {error} ({NOT_COUNTED})"));
@@ -68,11 +68,11 @@ impl Delivery {
         let shared = Arc::new(Mutex::new(Shared { file, ..Shared::default() }));
         let interrupted = shared.clone();
         on_stop_signal(move || interrupt(&interrupted)).map_err(CliError::failed)?;
-        Ok(Delivery { path: path.map(PathBuf::from), shared, rest: Vec::new(), drawing: None, screen: None })
+        Ok(Viewer { path: path.map(PathBuf::from), shared, rest: Vec::new(), drawing: None, screen: None })
     }
 
     /// Fills the file with zeros, so that a full disk shows now.
-    pub(super) fn make_room(&mut self, bytes: u64) -> Result<(), CliError> {
+    pub(super) fn reserve_space(&mut self, bytes: u64) -> Result<(), CliError> {
         self.write(NOT_COUNTED, |file| {
             let is_new = is_new_file(file)?;
             lock(&self.shared).is_filled = is_new;
@@ -104,7 +104,7 @@ impl Delivery {
         self.write(SPENT, |file| file.write_all(&self.rest))?;
         let file = lock(&self.shared).file.take();
         let saved = file.map_or(Ok(None), |file| file.finish_with(output_file::publish_beside));
-        self.path = saved.map_err(|error| self.unwritten(&error, SPENT))?.or(self.path.take());
+        self.path = saved.map_err(|error| self.write_error(&error, SPENT))?.or(self.path.take());
         self.screen = self.drawing.take().map(|drawing| Screen::show(&drawing, caption));
         lock(&self.shared).step = Step::Shown;
         Ok(self.path.as_deref())
@@ -118,15 +118,15 @@ impl Delivery {
     /// Works on a second descriptor, so that a blocked pipe does not block Ctrl-C.
     fn write(&self, effect: &str, write: impl FnOnce(&mut File) -> io::Result<()>) -> Result<(), CliError> {
         let file = lock(&self.shared).file.as_mut().map(|file| file.writer().get_ref().try_clone());
-        file.map_or(Ok(()), |file| write(&mut file?)).map_err(|error| self.unwritten(&error, effect))
+        file.map_or(Ok(()), |file| write(&mut file?)).map_err(|error| self.write_error(&error, effect))
     }
 
-    fn unwritten(&self, error: &io::Error, effect: &str) -> CliError {
+    fn write_error(&self, error: &io::Error, effect: &str) -> CliError {
         CliError::failed(format!("cannot write {:?}: {error} ({effect})", self.path.clone().unwrap_or_default()))
     }
 }
 
-impl Drop for Delivery {
+impl Drop for Viewer {
     /// The handler of Ctrl-C keeps the shared state alive, so the file does not go by itself.
     fn drop(&mut self) {
         lock(&self.shared).discard();
@@ -134,7 +134,7 @@ impl Drop for Delivery {
 }
 
 fn create(path: &Path) -> io::Result<OutputFile> {
-    // A saved picture may have cost its last view.
+    // Never overwrite a file: it may be a saved picture whose last view is spent.
     if path.is_file() && !path.starts_with("/dev") {
         return Err(io::Error::other("the file exists: choose another name"));
     }

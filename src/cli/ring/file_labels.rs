@@ -36,7 +36,8 @@ fn time_in(labels: &Labels) -> Option<SystemTime> {
     if text.starts_with('-') { UNIX_EPOCH.checked_sub(since) } else { UNIX_EPOCH.checked_add(since) }
 }
 
-/// Returns only the permissions: nobody who writes to the ring may make a program that runs as its reader.
+/// Returns only the permission bits. With setuid or setgid, a writer to the ring could plant a program that runs as the
+/// user who pulls it.
 fn mode_in(labels: &Labels) -> Option<u32> {
     let (text, is_file) = (labels.attributes.get(MODE)?, |mode: &u32| mode >> 12 == 0o10);
     let octal = u32::from_str_radix(text, 8).ok().filter(|mode| is_file(mode) || *mode <= 0o7777);

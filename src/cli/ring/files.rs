@@ -60,7 +60,7 @@ pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError>
         false => Box::new(target.client.entries(&prefix, &args.after, args.by_folder)),
     };
     for (number, entry) in (0..args.limit.unwrap_or(u64::MAX)).zip(entries).take_while(|_| !terminal.has_failed()) {
-        let entry = target.well(entry)?;
+        let entry = target.or_fail(entry)?;
         if number == 0 && !args.at.json && !args.csv {
             let head =
                 format!("{:>14}  {:>7}  {:>5}  {:>6}  {:>5}  name", "bytes", "version", "parts", "copies", "start");
@@ -125,12 +125,12 @@ pub(super) fn rm(args: &RmArgs, terminal: &Terminal) -> Result<(), CliError> {
             Some(version) => RingRequest::DeleteIf { version, name: name.clone() },
             None => RingRequest::Delete(name.clone()),
         };
-        let deleted = target.ask_line(&request).and_then(|line| target.well(version(&line)));
+        let deleted = target.ask_line(&request).and_then(|line| target.or_fail(version(&line)));
         match outcomes.add(name.as_str(), deleted) {
             Ok(version) => changed(&target, name.as_str(), "deleted", version),
             Err(error) => terminal.complain(&error.message),
         }
-        if !outcomes.may_go_on() {
+        if !outcomes.should_continue() {
             break;
         }
     }
@@ -143,8 +143,9 @@ fn rm_folders(args: &RmArgs, target: &RingTarget<'_>) -> Result<(), CliError> {
         // An empty variable in a script must not empty the ring.
         let whole = || CliError::usage(format!("'{folder}' is the whole ring (nothing was done): name its folders"));
         let prefix = Some(folder_prefix(folder)?).filter(|prefix| !prefix.is_empty()).ok_or_else(whole)?;
-        // An abandoned push of a new name is not in the list.
-        target.well(target.client.barrier(Barrier { place: prefix.clone(), stops_new: true }))?;
+        // A push that an earlier client has abandoned could still create a file after the listing. The barrier cancels
+        // it.
+        target.or_fail(target.client.barrier(Barrier { place: prefix.clone(), stops_new: true }))?;
         files.append(&mut Listed::in_folder(target, &prefix)?);
     }
     files.sort_by(|a, b| a.name.cmp(&b.name));
@@ -200,20 +201,21 @@ pub(super) fn undo(args: &UndoArgs, terminal: &Terminal) -> Result<(), CliError>
         }
         error
     })?;
-    changed(&target, name.as_str(), "brought back", target.well(version(&line))?);
+    changed(&target, name.as_str(), "brought back", target.or_fail(version(&line))?);
     Ok(())
 }
 
 fn undo_folder(args: &UndoArgs, target: &RingTarget<'_>) -> Result<(), CliError> {
     let (prefix, listed) = (folder_prefix(&args.name)?, |(name, stat)| Listed { name, stat });
-    // An abandoned deletion is not in the list.
-    target.well(target.client.barrier(Barrier { place: prefix.clone(), stops_new: false }))?;
+    // A deletion that an earlier client has abandoned could still take effect after the listing. The barrier cancels
+    // it.
+    target.or_fail(target.client.barrier(Barrier { place: prefix.clone(), stops_new: false }))?;
     let files: Vec<_> =
-        target.well(target.client.list_deleted(&prefix).map(|row| Ok(listed(row?.into_stat()))).collect())?;
+        target.or_fail(target.client.list_deleted(&prefix).map(|row| Ok(listed(row?.into_stat()))).collect())?;
     if files.is_empty() {
         let advice = "`nodewright ring list --deleted` shows what can still be restored";
         let text = format!("no deleted name begins with '{prefix}' (nothing was done): {advice}");
-        return target.well(Err(error_with_code(ErrorCode::NotFound, &text).into()));
+        return target.or_fail(Err(error_with_code(ErrorCode::NotFound, &text).into()));
     }
     parallel::run(
         (target, &args.folder),
@@ -242,7 +244,7 @@ pub(super) struct StatArgs {
 pub(super) fn stat(args: &StatArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
     let name = name(&args.name)?;
-    let stat = target.well(target.client.stat(name.as_str()))?;
+    let stat = target.or_fail(target.client.stat(name.as_str()))?;
     let FileStat { size, root, version, parts, copies, mtime_ms, deleted } = stat;
     if args.at.json {
         terminal.json(&json!({ "name": name.as_str(), "size": size, "root": root, "version": version, "parts": parts,
@@ -258,7 +260,7 @@ pub(super) fn stat(args: &StatArgs, terminal: &Terminal) -> Result<(), CliError>
 
 /// Returns the location and state of all copies of a file's parts.
 pub(super) fn copies(target: &RingTarget<'_>, text: &str) -> Result<Vec<PartCopy>, CliError> {
-    let lines = target.well(target.client.read(RingRequest::Explain(name(text)?)))?;
+    let lines = target.or_fail(target.client.read(RingRequest::Explain(name(text)?)))?;
     Ok(lines.iter().filter_map(|line| PartCopy::read(line)).collect())
 }
 

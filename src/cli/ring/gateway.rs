@@ -106,19 +106,23 @@ pub(super) fn start(
     listen: &str,
     nodes: Vec<String>,
     poll: Duration,
-    said: Option<&PathBuf>,
+    token_file: Option<&PathBuf>,
     origins: Vec<WebOrigin>,
 ) -> Result<Gateway, CliError> {
     // The nodes may listen on another address of this machine than loopback.
     let node_encryption = NodeEncryption::Plain;
-    start_with(listen, said, GatewayOptions { nodes, poll, origins, node_encryption, ..GatewayOptions::default() })
+    start_with(
+        listen,
+        token_file,
+        GatewayOptions { nodes, poll, origins, node_encryption, ..GatewayOptions::default() },
+    )
 }
 
-fn start_with(listen: &str, said: Option<&PathBuf>, options: GatewayOptions) -> Result<Gateway, CliError> {
+fn start_with(listen: &str, token_file: Option<&PathBuf>, options: GatewayOptions) -> Result<Gateway, CliError> {
     let wrong = |error: &dyn std::fmt::Display| CliError::usage(format!("the gateway at {listen}: {error}"));
     let mut addresses = listen.to_socket_addrs().map_err(|error| wrong(&error))?;
     let address = addresses.next().ok_or_else(|| wrong(&"no such host"))?;
-    let token = read_token(said)?.map(BearerToken::new).transpose().map_err(CliError::usage)?;
+    let token = read_token(token_file)?.map(BearerToken::new).transpose().map_err(CliError::usage)?;
     let listener = TcpListener::bind(address).map_err(|error| wrong(&error))?;
     Gateway::start(listener, GatewayOptions { token, ..options }).map_err(|error| wrong(&error))
 }

@@ -51,7 +51,7 @@ fn numbers(line: &str) -> Map<String, Value> {
 }
 
 /// Prints a one-line reply as text or JSON.
-fn told(target: &RingTarget<'_>, line: &str) {
+fn print_reply(target: &RingTarget<'_>, line: &str) {
     let text = line.trim_start_matches("OK").trim();
     if target.json {
         let fields = numbers(text);
@@ -76,7 +76,7 @@ pub(super) struct HealArgs {
 
 pub(super) fn heal(args: &HealArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    told(&target, &target.ask_line(&RingRequest::Heal)?);
+    print_reply(&target, &target.ask_line(&RingRequest::Heal)?);
     Ok(())
 }
 
@@ -114,9 +114,9 @@ pub(super) fn scrub(args: &ScrubArgs, terminal: &Terminal) -> Result<(), CliErro
         for [state, part, port, name] in faults {
             terminal.line(&format!("{state:<10} {port:>6}  part {part} of {name}"));
         }
-        told(&target, &sum);
+        print_reply(&target, &sum);
     }
-    if lines.is_empty() && sum.ends_with(" bad=0") { Ok(()) } else { Err(CliError::told()) }
+    if lines.is_empty() && sum.ends_with(" bad=0") { Ok(()) } else { Err(CliError::already_reported()) }
 }
 
 /// Show how many files would be unreadable if the given nodes were down
@@ -141,7 +141,7 @@ pub(super) fn whatif(args: &WhatifArgs, terminal: &Terminal) -> Result<(), CliEr
     let lines = target.ask(&RingRequest::WhatIf(args.ports.clone()))?;
     let line = lines.first().cloned().unwrap_or_default();
     if args.at.json {
-        told(&target, &line);
+        print_reply(&target, &line);
     } else {
         let number = |key: &str| {
             let field = line.split(' ').find_map(|field| field.strip_prefix(key));
@@ -153,7 +153,7 @@ pub(super) fn whatif(args: &WhatifArgs, terminal: &Terminal) -> Result<(), CliEr
         let words = format!("{unreadable} of {files} files ({bytes} bytes) would be unreadable");
         terminal.line(&format!("without {ports}: {}, {degraded} short of copies", terminal.paint(paint, &words)));
     }
-    if line.contains(" unreadable=0 ") { Ok(()) } else { Err(CliError::told()) }
+    if line.contains(" unreadable=0 ") { Ok(()) } else { Err(CliError::already_reported()) }
 }
 
 /// Move all parts off a node, and wait until it can be switched off
@@ -178,7 +178,7 @@ pub(super) struct DrainArgs {
 
 pub(super) fn drain(args: &DrainArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    told(&target, &target.ask_line(&RingRequest::Drain(args.node.clone()))?);
+    print_reply(&target, &target.ask_line(&RingRequest::Drain(args.node.clone()))?);
     Ok(())
 }
 
@@ -201,7 +201,7 @@ pub(super) struct ForgetArgs {
 
 pub(super) fn forget(args: &ForgetArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    told(&target, &target.ask_line(&RingRequest::Forget(args.node.clone()))?);
+    print_reply(&target, &target.ask_line(&RingRequest::Forget(args.node.clone()))?);
     Ok(())
 }
 
@@ -226,12 +226,12 @@ pub(super) struct RebuildArgs {
 pub(super) fn rebuild(args: &RebuildArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
     // Without a leader, a node that still has its log would find nothing missing. A list needs a majority.
-    let listed = target.well(target.client.list("").next().transpose());
+    let listed = target.or_fail(target.client.list("").next().transpose());
     let line = listed.and_then(|_| target.ask_line(&RingRequest::Rebuild)).map_err(|mut error| {
         error.message += ". If only a minority of the nodes has its log, run `nodewright cluster recover` first";
         error
     })?;
-    told(&target, &line);
+    print_reply(&target, &line);
     terminal
         .note("only one node's disk was read: repeat this for each other node, because a file may have no part here");
     match numbers(&line).get("doubts") {
@@ -245,7 +245,7 @@ pub(super) fn rebuild(args: &RebuildArgs, terminal: &Terminal) -> Result<(), Cli
 }
 
 /// Interval between progress requests.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Spread existing files over all current nodes, including nodes that joined later
 #[derive(clap::Args)]
@@ -290,7 +290,7 @@ impl RebalanceLine {
     fn read(line: &str) -> Result<Self, CliError> {
         let field = |key: &str| line.split(' ').find_map(|field| field.strip_prefix(key)?.strip_prefix('='));
         let number = |key: &str| field(key).and_then(|value| value.parse().ok());
-        let told = || {
+        let parse = || {
             Some(RebalanceLine {
                 state: field("state")?.to_owned(),
                 moved: number("moved")?,
@@ -299,14 +299,14 @@ impl RebalanceLine {
                 rate: number("rate")?,
             })
         };
-        told().ok_or_else(|| CliError::failed(format!("unexpected reply '{line}'")))
+        parse().ok_or_else(|| CliError::failed(format!("unexpected reply '{line}'")))
     }
 
     fn show(&self, target: &RingTarget<'_>) {
         let RebalanceLine { state, moved, bytes, left, rate } = self;
         if target.json {
-            let told = json!({ "state": state, "moved": moved, "bytes": bytes, "left": left, "rate": rate });
-            return target.terminal.json(&told);
+            let progress = json!({ "state": state, "moved": moved, "bytes": bytes, "left": left, "rate": rate });
+            return target.terminal.json(&progress);
         }
         let state = if state == "none" { "never started" } else { state };
         let later = if *left > 0 { format!(", {left} files are left") } else { String::new() };
@@ -323,22 +323,22 @@ pub(super) fn rebalance(args: &RebalanceArgs, terminal: &Terminal) -> Result<(),
         None => RebalanceRate::Usual,
     };
     // The request is idempotent, so retries are safe.
-    let mut told = RebalanceLine::read(&target.ask_line(&RingRequest::Rebalance(rate))?)?;
+    let mut progress = RebalanceLine::read(&target.ask_line(&RingRequest::Rebalance(rate))?)?;
     let bar = ProgressBar::new_spinner();
     if target.json {
         bar.set_draw_target(ProgressDrawTarget::hidden());
     }
-    while told.state == "running" && !(args.status || args.background) {
-        bar.set_message(format!("{} files moved, {} bytes; continues after Ctrl-C", told.moved, told.bytes));
+    while progress.state == "running" && !(args.status || args.background) {
+        bar.set_message(format!("{} files moved, {} bytes; continues after Ctrl-C", progress.moved, progress.bytes));
         bar.tick();
-        std::thread::sleep(LOOK);
-        told = RebalanceLine::read(&target.ask_line(&RingRequest::Rebalance(RebalanceRate::Status))?)?;
+        std::thread::sleep(POLL_INTERVAL);
+        progress = RebalanceLine::read(&target.ask_line(&RingRequest::Rebalance(RebalanceRate::Status))?)?;
     }
     bar.finish_and_clear();
-    told.show(&target);
-    if told.state == "done" && told.left > 0 && !(args.status || args.background || args.stop) {
+    progress.show(&target);
+    if progress.state == "done" && progress.left > 0 && !(args.status || args.background || args.stop) {
         let advice: &str = "their parts are damaged, or a node lacks room. See `ring scrub` and `nodewright status`";
-        return Err(CliError::failed(format!("{} could not be moved: {advice}", counted(told.left, "file"))));
+        return Err(CliError::failed(format!("{} could not be moved: {advice}", counted(progress.left, "file"))));
     }
     Ok(())
 }
@@ -349,8 +349,8 @@ mod tests {
 
     #[test]
     fn what_a_node_tells_is_read_or_refused() {
-        let told = RebalanceLine::read("OK state=running moved=3 bytes=77 left=1 rate=5").ok();
-        assert_eq!(told, Some(RebalanceLine { state: "running".into(), moved: 3, bytes: 77, left: 1, rate: 5 }));
+        let progress = RebalanceLine::read("OK state=running moved=3 bytes=77 left=1 rate=5").ok();
+        assert_eq!(progress, Some(RebalanceLine { state: "running".into(), moved: 3, bytes: 77, left: 1, rate: 5 }));
         assert!(
             RebalanceLine::read("OK").is_err()
                 && RebalanceLine::read("OK state=done moved=x bytes=0 left=0 rate=0").is_err()

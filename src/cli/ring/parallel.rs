@@ -1,4 +1,4 @@
-//! Works on many files at once, with one progress bar and one sum.
+//! Works on many files at once, with one progress bar and one summary.
 
 use super::target::RingTarget;
 use super::transfer::{CopyCounts, progress};
@@ -43,11 +43,11 @@ impl Listed {
     pub(super) fn in_folder(target: &RingTarget<'_>, prefix: &str) -> Result<Vec<Self>, CliError> {
         let listed = |(name, stat)| Listed { name, stat };
         let files: Vec<_> =
-            target.well(target.client.list(prefix).map(|row| Ok(listed(row?.into_stat()))).collect())?;
+            target.or_fail(target.client.list(prefix).map(|row| Ok(listed(row?.into_stat()))).collect())?;
         if files.is_empty() && !prefix.is_empty() {
             let advice = "`nodewright ring list --by-folder` shows the folders, and a single file needs no -r";
             let text = format!("no name begins with '{prefix}' (nothing was done): {advice}");
-            return target.well(Err(error_with_code(ErrorCode::NotFound, &text).into()));
+            return target.or_fail(Err(error_with_code(ErrorCode::NotFound, &text).into()));
         }
         Ok(files)
     }
@@ -63,20 +63,20 @@ impl Job for Listed {
     }
 }
 
-/// What became of a file, with its line for `--json`. If the line has `copies`, the sum shows them.
+/// What became of a file, with its line for `--json`. If the line has `copies`, the summary shows them.
 pub(super) enum Done {
     Changed(Value),
     Equal(Value),
 }
 
 /// One file's share of the progress bar.
-pub(super) struct Share<'b> {
+pub(super) struct FileProgress<'b> {
     bar: &'b ProgressBar,
     bytes: u64,
     shown: Cell<u64>,
 }
 
-impl Share<'_> {
+impl FileProgress<'_> {
     /// Shows that so many bytes are done. The bar never goes back, also if a transfer begins again.
     pub(super) fn reach(&self, bytes: u64) {
         let bytes = bytes.min(self.bytes).max(self.shown.get());
@@ -89,53 +89,53 @@ pub(super) fn run<J: Job>(
     (target, args): (&RingTarget<'_>, &FolderArgs),
     (jobs, verb): (&[J], &str),
     is_stopped: impl Fn() -> bool + Sync,
-    work: impl Fn(&J, &Share<'_>) -> Result<Done, ClientError> + Sync,
+    work: impl Fn(&J, &FileProgress<'_>) -> Result<Done, ClientError> + Sync,
 ) -> Result<(), CliError> {
     let bar = progress(Some(jobs.iter().map(J::bytes).fold(0, u64::saturating_add)), verb, target.json);
-    let (next, is_hopeless, workers) = (AtomicUsize::new(0), AtomicBool::new(false), args.jobs.unwrap_or(16));
+    let (next, must_stop, workers) = (AtomicUsize::new(0), AtomicBool::new(false), args.jobs.unwrap_or(16));
     let (mut outcomes, mut files, mut bytes, mut equal) = (Outcomes::new(jobs.len(), "file"), 0, 0, 0);
     let mut copies = CopyCounts::default();
     std::thread::scope(|scope| {
         let (sender, ended) = flume::bounded(workers.into());
         for sender in std::iter::repeat_n(sender, workers.into()) {
-            let (bar, next, is_hopeless, is_stopped, work) = (&bar, &next, &is_hopeless, &is_stopped, &work);
+            let (bar, next, must_stop, is_stopped, work) = (&bar, &next, &must_stop, &is_stopped, &work);
             scope.spawn(move || {
-                while !is_hopeless.load(Ordering::Relaxed)
+                while !must_stop.load(Ordering::Relaxed)
                     && !is_stopped()
                     && let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed))
                 {
-                    let share = Share { bar, bytes: job.bytes(), shown: Cell::new(0) };
+                    let share = FileProgress { bar, bytes: job.bytes(), shown: Cell::new(0) };
                     let done = work(job, &share);
                     share.reach(job.bytes());
-                    is_hopeless.fetch_or(done.as_ref().is_err_and(concerns_all), Ordering::Relaxed);
+                    must_stop.fetch_or(done.as_ref().is_err_and(concerns_all), Ordering::Relaxed);
                     let _ = sender.send((job, done)); // the receiver stays until all senders are gone
                 }
             });
         }
         for (count, (job, done)) in (1..).zip(ended) {
             bar.set_message(format!("{}/{} files", number(count), number(jobs.len() as u64)));
-            // A stop fails the files that are being read.
+            // Ctrl-C makes the reads of local files fail. These files count as not tried.
             if is_stopped() && matches!(done, Err(ClientError::Local(_))) {
                 continue;
             }
             let name = job.name();
-            let told = match outcomes.add(&name, done.map_err(|error| target.failed(&error, Some(&name)))) {
-                Ok(Done::Changed(told)) => {
+            let report = match outcomes.add(&name, done.map_err(|error| target.failed(&error, Some(&name)))) {
+                Ok(Done::Changed(report)) => {
                     (files, bytes) = (files + 1, bytes + job.bytes());
-                    told
+                    report
                 }
-                Ok(Done::Equal(told)) => {
+                Ok(Done::Equal(report)) => {
                     equal += 1;
-                    told
+                    report
                 }
                 Err(error) => {
                     bar.suspend(|| target.terminal.complain(&error.message));
                     continue;
                 }
             };
-            told["copies"].as_u64().into_iter().for_each(|real| copies.add(real));
+            report["copies"].as_u64().into_iter().for_each(|real| copies.add(real));
             if target.json {
-                target.terminal.json(&told);
+                target.terminal.json(&report);
             }
         }
     });
@@ -151,9 +151,10 @@ pub(super) fn run<J: Job>(
     }
     copies.note_shortfall(target);
     match is_stopped() {
-        true => {
-            Err(CliError::interrupted(format!("interrupted: {}; repeat the command to continue", outcomes.sum("done"))))
-        }
+        true => Err(CliError::interrupted(format!(
+            "interrupted: {}; repeat the command to continue",
+            outcomes.summary("done")
+        ))),
         false => outcomes.finish("done", "remove the causes, and repeat the command"),
     }
 }

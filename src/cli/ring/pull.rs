@@ -4,11 +4,11 @@
 //! a path only segment by segment, and no symbolic link below the target folder is followed.
 
 use super::file_labels;
-use super::parallel::{self, Done, FolderArgs, Listed, Share};
+use super::parallel::{self, Done, FileProgress, FolderArgs, Listed};
 use super::target::{RingArgs, RingTarget, folder_prefix, name};
 use super::transfer::{download, fetched_json, is_fetched, local, progress};
 use crate::cli::CliError;
-use crate::cli::output_file::{Destination, OutputFile, unwritten};
+use crate::cli::output_file::{Destination, OutputFile, write_error};
 use crate::cli::terminal::Terminal;
 use crate::service::ring::client::{Client, unchanged};
 use crate::service::ring::client_rules::BLOCK_BYTES;
@@ -70,7 +70,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     };
     let target = find(args, terminal)?;
     let unusable = |error| CliError::failed(format!("{}: {error} (nothing was done)", output.display()));
-    // The ring's name must not lead into a link, a pipe or a device. Only the user may choose such a destination.
+    // A path that is derived from the name in the ring must not write through a link, or into a pipe or a device. Only
+    // the user may choose such a destination.
     let destination =
         if is_named { Destination::open(&output).map_err(unusable)? } else { Destination::File(output.clone()) };
     let (stat, is_skipped) = match destination {
@@ -78,7 +79,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             return Err(CliError::usage("a pipe has no time and no mode (nothing was done): leave out --preserve"));
         }
         Destination::Stream(stream) => (fill_stream(&target, &name, OutputFile::stream(stream), &output)?, false),
-        Destination::File(path) => target.well(unchanged(|| {
+        Destination::File(path) => target.or_fail(unchanged(|| {
             let stat = target.client.stat(name.as_str())?;
             let is_skipped = !is_named && is_fetched(&path, &stat, args.overwrite)?;
             if !is_skipped {
@@ -94,13 +95,13 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     };
     if output.as_os_str() != "-" {
         let FileStat { size, root, version, .. } = &stat;
-        let (mut told, verb) =
+        let (mut report, verb) =
             (fetched_json(&name, &output, &stat), if is_skipped { "is up to date" } else { "fetched" });
         if is_skipped {
-            told["skipped"] = true.into();
+            report["skipped"] = true.into();
         }
         let text = format!("{} {verb}: {size} bytes, version {version}, {root}", output.display());
-        terminal.report(target.json, &told, &text);
+        terminal.report(target.json, &report, &text);
     }
     Ok(())
 }
@@ -130,13 +131,13 @@ fn fill_stream(
     mut out: impl Write,
     path: &Path,
 ) -> Result<FileStat, CliError> {
-    let (mut file, mut block) = (target.well(target.client.open(name.as_str()))?, vec![0; BLOCK_BYTES]);
+    let (mut file, mut block) = (target.or_fail(target.client.open(name.as_str()))?, vec![0; BLOCK_BYTES]);
     let bar = progress(Some(file.stat().size), name, target.json);
-    while let read @ 1.. = target.well(file.next(&mut block))? {
-        out.write_all(&block[..read]).map_err(|error| unwritten(path, &error))?;
+    while let read @ 1.. = target.or_fail(file.next(&mut block))? {
+        out.write_all(&block[..read]).map_err(|error| write_error(path, &error))?;
         bar.inc(read as u64);
     }
-    out.flush().map_err(|error| unwritten(path, &error))?;
+    out.flush().map_err(|error| write_error(path, &error))?;
     Ok(file.stat().clone())
 }
 
@@ -154,9 +155,9 @@ struct TargetFolder<'a> {
 fn pull_folder(target: &RingTarget<'_>, folder: &TargetFolder<'_>, args: &FolderArgs) -> Result<(), CliError> {
     let files = Listed::in_folder(target, folder.prefix)?;
     let unusable = |error| local(folder.path, format!("no folder can be made here: {error} (nothing was done)"));
-    target.well(fs::create_dir_all(folder.path).map_err(unusable))?;
+    target.or_fail(fs::create_dir_all(folder.path).map_err(unusable))?;
     let (hasty, has_waited) = (target.client.clone().without_waiting_for_parts(), AtomicBool::new(false));
-    let fetch = |file: &Listed, share: &Share<'_>| {
+    let fetch = |file: &Listed, share: &FileProgress<'_>| {
         if has_prefix(&format!("{}/", file.name), &files) {
             let advice = "pull it alone with --output FILE, or delete one of them";
             return Err(ClientError::Local(format!("'{}' is also a folder in the ring: {advice}", file.name)));
@@ -181,11 +182,11 @@ impl TargetFolder<'_> {
         &self,
         client: &Client,
         (file, all): (&Listed, &[Listed]),
-        share: &Share<'_>,
+        share: &FileProgress<'_>,
     ) -> Result<Done, ClientError> {
         let name = FileName::from_bytes(file.name.as_bytes())?;
         let path = self.prepare(&name)?;
-        let told = |stat: &FileStat| fetched_json(&name, &path, stat);
+        let report = |stat: &FileStat| fetched_json(&name, &path, stat);
         let preserve = |stat: &FileStat| match self.preserves && !file.name.ends_with('/') {
             true => file_labels::restore(client, &name, stat, &path),
             false => Ok(()),
@@ -194,9 +195,9 @@ impl TargetFolder<'_> {
         let is_folder = file.name.ends_with('/') && file.stat.size == 0;
         if is_folder || is_fetched(&path, &file.stat, self.overwrites)? {
             preserve(&file.stat)?;
-            let mut told = told(&file.stat);
-            told["skipped"] = true.into();
-            return Ok(Done::Equal(told));
+            let mut report = report(&file.stat);
+            report["skipped"] = true.into();
+            return Ok(Done::Equal(report));
         }
         let folder = file.name.rfind('/').map_or("", |end| &file.name[..=end]);
         let is_wanted =
@@ -205,7 +206,7 @@ impl TargetFolder<'_> {
         unchanged(|| {
             let stat = listed.take().map_or_else(|| client.stat(name.as_str()), Ok)?;
             download(client, (&name, &stat), (&path, self.overwrites), is_wanted, |bytes| share.reach(bytes))?;
-            preserve(&stat).map(|()| Done::Changed(told(&stat)))
+            preserve(&stat).map(|()| Done::Changed(report(&stat)))
         })
     }
 

@@ -5,7 +5,7 @@
 //! effect.
 
 use super::file_labels;
-use super::parallel::{self, Done, FolderArgs, Job, Share};
+use super::parallel::{self, Done, FileProgress, FolderArgs, Job};
 use super::target::{RingArgs, RingTarget, name};
 use super::transfer::{
     CopyCounts, copies_text, has_root, is_readable, local, one_line, progress, skipped_json, stored_json,
@@ -94,7 +94,8 @@ fn expected(text: &str) -> Result<PushOptions, String> {
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    // One folder loses its own name. If several kept theirs, the number of a pattern's matches would decide the names.
+    // `--name` replaces the name of a single folder. If it were a prefix for several, the stored names would depend on
+    // how many folders a shell pattern matches.
     if args.folder.recursive
         && args.name.is_some()
         && args.files.len() > 1
@@ -121,10 +122,10 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         let stored = stored.map(|real| copies.add(real));
         // After Ctrl-C, a file fails at its next block, and the ring discards it.
         if !stops.is_empty() && stored.as_ref().is_err_and(|error| error.status <= 2) {
-            return Err(CliError::interrupted(format!("interrupted: {}; {CONTINUE}", outcomes.sum("stored"))));
+            return Err(CliError::interrupted(format!("interrupted: {}; {CONTINUE}", outcomes.summary("stored"))));
         }
         outcomes.add(&path.to_string_lossy(), stored).unwrap_or_else(|error| terminal.complain(&error.message));
-        if !outcomes.may_go_on() {
+        if !outcomes.should_continue() {
             break;
         }
     }
@@ -175,8 +176,9 @@ fn store(
     }
     if args.skip_stored {
         input = input.with_length().map_err(unreadable)?;
-        // A skipped file gets no new version, which would stop an abandoned push of other bytes.
-        target.well(target.client.barrier(Barrier { place: name.as_str().into(), stops_new: false }))?;
+        // A push that an earlier client has abandoned could still overwrite the file. Storing the file would prevent
+        // that, but skipping it does not. So the barrier cancels such pushes.
+        target.or_fail(target.client.barrier(Barrier { place: name.as_str().into(), stops_new: false }))?;
         if let Some(stat) = stored_alike(target, &mut input, name).map_err(unreadable)? {
             let text = format!("{name} is stored already: version {}, {}", stat.version, copies_text(stat.copies));
             target.terminal.report(target.json, &skipped_json(name, &stat), &text);
@@ -195,7 +197,7 @@ fn store(
         }),
         None => attempt(&mut input, options),
     };
-    let (receipt, earlier) = target.well(pushed)?;
+    let (receipt, earlier) = target.or_fail(pushed)?;
     let PushReceipt { size, root, version, copies, durability, .. } = &receipt;
     let copies = copies_text(*copies);
     let text = format!("{name} stored: {size} bytes, version {version}, {copies}, {durability}, {root}");
@@ -218,7 +220,8 @@ fn send(
     (stated, options): (Option<u64>, PushOptions),
     may_be_empty: bool,
 ) -> Result<(PushReceipt, Option<FileStat>), ClientError> {
-    // A pipe is a stream even with `--size`, because only a stream may be silent for long.
+    // Send a pipe as a stream of unknown length even with `--size`, because the ring tolerates long pauses only in such
+    // a stream.
     let (mut length, size) = (input.length().filter(|_| stated.is_none()), stated.or(input.length()));
     let mut first_byte = Vec::new();
     if !may_be_empty && length.is_none() {
@@ -393,14 +396,15 @@ fn push_folders(
     for (path, name) in tops {
         let name = name.to_string_lossy();
         let place = if path.is_dir() { prefix_of(&name) } else { name.into() };
-        // A skipped file gets no new version, which would stop an abandoned push of other bytes.
-        target.well(target.client.barrier(Barrier { place: place.clone(), stops_new: false }))?;
+        // A push that an earlier client has abandoned could still overwrite the file. Storing the file would prevent
+        // that, but skipping it does not. So the barrier cancels such pushes.
+        target.or_fail(target.client.barrier(Barrier { place: place.clone(), stops_new: false }))?;
         compare(&place, &mut files, target)?;
     }
     target.terminal.progress_done();
     let stops = stop_requests(false)?;
     let (unlabelled, replaced) = (OnceLock::new(), AtomicU64::new(0));
-    let work = |file: &LocalFile, share: &Share<'_>| {
+    let work = |file: &LocalFile, share: &FileProgress<'_>| {
         let mut unanswered = None;
         let done = store_local_file(&target.client, file, (&stops, timeout), share, (&mut unanswered, &unlabelled));
         if file.version.is_some() && matches!(done, Ok(Done::Changed(_))) {
@@ -460,7 +464,7 @@ fn walk(top: (PathBuf, PathBuf, io::Result<Metadata>), files: &mut Vec<LocalFile
 fn compare(prefix: &str, files: &mut [LocalFile], target: &RingTarget<'_>) -> Result<(), CliError> {
     let named = files.partition_point(|file| file.name.is_ok());
     for row in target.client.list(prefix) {
-        let (name, stat) = target.well(row)?.into_stat();
+        let (name, stat) = target.or_fail(row)?.into_stat();
         let find = |name: &str| files[..named].binary_search_by(|file| (*file.name()).cmp(name));
         let below = format!("{name}/");
         let is_folder_here =
@@ -478,13 +482,14 @@ fn compare(prefix: &str, files: &mut [LocalFile], target: &RingTarget<'_>) -> Re
     Ok(())
 }
 
-/// Stores one file. `unanswered` gets the error of the last attempt with an unknown outcome, which no later failure
-/// disproves. `unlabelled` gets the first reason why only the bytes of a file were stored.
+/// Stores one file, with retries. `unanswered` gets the error of the last attempt with an unknown outcome; the caller
+/// reports that one, because a later refusal does not prove that nothing was stored. `unlabelled` gets the first reason
+/// why a file's time and mode were not stored.
 fn store_local_file(
     client: &Client,
     file: &LocalFile,
     (stops, timeout): (&flume::Receiver<()>, Duration),
-    share: &Share<'_>,
+    share: &FileProgress<'_>,
     (unanswered, unlabelled): (&mut Option<ClientError>, &OnceLock<String>),
 ) -> Result<Done, ClientError> {
     let name = file.name.as_ref().map_err(|why| local(&file.path, why))?;
@@ -533,11 +538,13 @@ fn store_local_file(
             return Err(error);
         }
         std::thread::sleep(AGAIN_AFTER);
-        // A second version of the same bytes would displace the content that an undo can bring back.
+        // Check before the retry. Storing the same bytes twice would replace the earlier content that `ring undo` can
+        // restore.
         if is_conflict || error.effect() == Effect::Unknown {
             match client.stat(name.as_str()) {
                 Ok(stat) if is_equal(&stat)? && is_readable(client, name, &stat)? => return skip(&stat, &labels),
-                // Another writer may have seen an unanswered attempt, so a repetition would undo that writer's work.
+                // The unanswered attempt may have succeeded, and another writer may have replaced it since. A retry
+                // would undo that write.
                 Ok(stat) if unanswered.is_some() && version != Some(stat.version) && !is_own(&stat)? => {
                     return Err(error);
                 }
@@ -566,7 +573,7 @@ fn may_be_deleted(client: &Client, name: &FileName) -> bool {
 struct Counted<'s, R> {
     input: R,
     bytes: u64,
-    share: &'s Share<'s>,
+    share: &'s FileProgress<'s>,
 }
 
 impl<R: Read> Read for Counted<'_, R> {

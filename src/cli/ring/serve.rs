@@ -176,10 +176,10 @@ pub(super) fn join(args: &JoinArgs, terminal: &Terminal) -> Result<(), CliError>
 /// How long an invited node may take to start and to answer.
 const INVITED_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delay before the node stops, so that the client receives its reply.
-const ANSWERED_BEFORE: Duration = Duration::from_millis(200);
+const REPLY_DELAY: Duration = Duration::from_millis(200);
 
-/// Acts on the node's meetings. When the node has stopped, the result holds the address of the ring that it should join,
-/// if there is one.
+/// Handles the node's [`Meeting`] events, which `NODE NEXT` causes. When the node has stopped, the result holds the
+/// address of the ring that it should join, if there is one.
 fn watch_meetings(running: &Running, own: String, token: Option<String>) -> Arc<OnceLock<String>> {
     let (meetings, running, joins) = (running.events::<Meeting>(), running.clone(), Arc::new(OnceLock::new()));
     let join = joins.clone();
@@ -188,7 +188,7 @@ fn watch_meetings(running: &Running, own: String, token: Option<String>) -> Arc<
             match meeting {
                 Meeting::Invite(address) => invite(&address, &own, token.as_deref()),
                 Meeting::Join(address) => {
-                    std::thread::sleep(ANSWERED_BEFORE);
+                    std::thread::sleep(REPLY_DELAY);
                     let _ = join.set(address); // only once: the loop ends here
                     return running.stop();
                 }
@@ -204,7 +204,7 @@ fn invite(address: &str, own: &str, token: Option<&str>) {
     let client = token.into_iter().fold(Client::new([address]).timeout(INVITED_TIMEOUT), Client::token);
     loop {
         match client.ask_once(&RingRequest::Next(own.to_owned())) {
-            Err(trouble) if trouble.is_temporary() && Instant::now() < until => std::thread::sleep(AGAIN_AFTER),
+            Err(error) if error.is_temporary() && Instant::now() < until => std::thread::sleep(AGAIN_AFTER),
             Err(why) => return log::warn!("{address} does not join the ring of {own}: {why}"),
             Ok(_) => return,
         }

@@ -60,8 +60,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let map = Netmap::from_lines(lines.iter().map(String::as_str)).map_err(CliError::failed)?;
     let order = order(&hops(&target)?, &map);
     // Use stale reads: the status matters most when no majority is up.
-    let found = look(&args.at.find(terminal)?.accepting_older(), args.files)?;
-    let well =
+    let found = count_parts(&args.at.find(terminal)?.accepting_older(), args.files)?;
+    let is_healthy =
         map.0.values().all(|status| *status != NodeStatus::Dead) && found.unreadable.is_empty() && found.short == 0;
     if args.at.json {
         let nodes: Vec<_> = order
@@ -78,7 +78,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             found.unreadable.iter().map(|(file, part)| json!({ "name": file, "part": part })).collect();
         terminal
             .json(&json!({ "nodes": nodes, "files": found.files, "bytes": found.bytes, "looked_at": found.looked_at,
-            "short_of_copies": found.short, "unreadable": unreadable, "well": well }));
+            "short_of_copies": found.short, "unreadable": unreadable, "well": is_healthy }));
     } else {
         let dark = |text: &str| terminal.paint(Colour::Dim, text);
         let alive = map.0.values().filter(|status| status.plain() == NodeStatus::Alive).count();
@@ -99,7 +99,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             terminal.line(&terminal.paint(Colour::Red, &format!("and {} more", found.unreadable.len() - 10)));
         }
     }
-    if well { Ok(()) } else { Err(CliError::told()) }
+    if is_healthy { Ok(()) } else { Err(CliError::already_reported()) }
 }
 
 /// Returns the nodes in ring order, followed by the nodes that are missing from `hops`.
@@ -115,10 +115,10 @@ fn order(hops: &[(String, String)], map: &Netmap) -> Vec<String> {
     order
 }
 
-fn look(target: &RingTarget<'_>, most: u64) -> Result<FileTotals, CliError> {
+fn count_parts(target: &RingTarget<'_>, most: u64) -> Result<FileTotals, CliError> {
     let (mut found, mut names) = (FileTotals::default(), BTreeSet::new());
     for row in target.client.list("") {
-        let row = target.well(row)?;
+        let row = target.or_fail(row)?;
         found.files += 1;
         found.bytes += row.size;
         names.insert((row.copies, row.name));
@@ -138,7 +138,8 @@ fn look(target: &RingTarget<'_>, most: u64) -> Result<FileTotals, CliError> {
 }
 
 impl FileTotals {
-    /// Returns the node that `order[at]` backs: the next one, unless zones or moves have given it only parts of others.
+    /// Returns the node whose parts `order[at]` backs up. That is its successor, unless zones or moves have given it
+    /// only parts of other nodes.
     fn backs<'a>(&'a self, order: &'a [String], at: usize) -> &'a String {
         let next = &order[(at + 1) % order.len()];
         let owners = self.backed.get(&order[at]).filter(|owners| !owners.contains_key(next));

@@ -170,14 +170,14 @@ impl RingTarget<'_> {
 
     /// Sends a request. Retries after temporary errors without an effect, until the timeout expires.
     pub(super) fn ask(&self, request: &RingRequest) -> Result<Vec<String>, CliError> {
-        self.well(self.client.ask(request))
+        self.or_fail(self.client.ask(request))
     }
 
     /// Like `ask`, for a request with a one-line reply. Only `OK` proves that the ring has done it.
     pub(super) fn ask_line(&self, request: &RingRequest) -> Result<String, CliError> {
         match self.ask(request)?.concat() {
             line if line.split(' ').next() == Some(OK) => Ok(line),
-            line => self.well(Err(ClientError::Unexpected(line.chars().take(100).collect()))),
+            line => self.or_fail(Err(ClientError::Unexpected(line.chars().take(100).collect()))),
         }
     }
 
@@ -190,14 +190,14 @@ impl RingTarget<'_> {
                            the directory of a running node with --dir";
             return CliError { status, message: if error.lacks_token() { missing.into() } else { error.to_string() } };
         }
-        let mut told = json!({ "problem": { "code": code, "message": error.to_string(), "state": error.effect() } });
-        name.into_iter().for_each(|name| told["name"] = name.into());
-        self.terminal.json(&told);
+        let mut report = json!({ "problem": { "code": code, "message": error.to_string(), "state": error.effect() } });
+        name.into_iter().for_each(|name| report["name"] = name.into());
+        self.terminal.json(&report);
         CliError { status, message: String::new() }
     }
 
     /// Returns the answer, or converts its error to a command error with the matching exit status.
-    pub(super) fn well<T>(&self, answer: Result<T, ClientError>) -> Result<T, CliError> {
+    pub(super) fn or_fail<T>(&self, answer: Result<T, ClientError>) -> Result<T, CliError> {
         answer.map_err(|error| self.failed(&error, None))
     }
 }

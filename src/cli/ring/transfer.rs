@@ -127,7 +127,7 @@ pub(super) fn download(
                 had += read as u64;
             }
             Err(error) => {
-                // Only the start of the present version is worth keeping.
+                // Keep the partial file only if a repeated command can resume it.
                 if had == 0 || partial != shared || matches!(error, ClientError::Damaged(_) | ClientError::Changed) {
                     fs::remove_file(&partial).map_err(here)?;
                 }
@@ -151,7 +151,7 @@ impl CopyCounts {
         *self.0.entry(copies).or_default() += 1;
     }
 
-    /// Returns a line to append to the sum of the push. It is empty without a file.
+    /// Returns a line to append to the summary of the push. It is empty without a file.
     pub(super) fn summary(&self) -> String {
         let bound = if self.0.len() > 1 { "at least " } else { "" };
         self.0.keys().next().map(|fewest| format!("\n{bound}{} of each", copies_text(*fewest))).unwrap_or_default()

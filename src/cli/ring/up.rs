@@ -171,7 +171,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     ring.add_nodes(&mut local)?;
     // A node that exits at the first start is an error, because a restart would fail too.
     local.processes.start_all().map_err(CliError::failed)?;
-    (0..ring.members.len()).for_each(|number| ring.say(&local.processes, "up", number, Value::Null, "is up"));
+    (0..ring.members.len()).for_each(|number| ring.report(&local.processes, "up", number, Value::Null, "is up"));
     let gateway = ring.gateway()?;
     let addresses = Vec::from_iter(ring.members.iter().map(|member| member.address.to_string()));
     #[cfg(feature = "s3")]
@@ -241,7 +241,7 @@ fn reserve_ports(args: &Args, local: &mut LocalCluster) -> Result<Vec<RingProces
 }
 
 impl RingProcesses<'_> {
-    fn say(&self, nodes: &Supervisor, event: &str, number: usize, more: Value, words: &str) {
+    fn report(&self, nodes: &Supervisor, event: &str, number: usize, more: Value, words: &str) {
         let member = &self.members[number];
         if self.args.json {
             let node = member.port().to_string();
@@ -305,7 +305,7 @@ impl RingProcesses<'_> {
         loop {
             for (number, event) in local.processes.poll(rule) {
                 match event {
-                    ChildEvent::Up => self.say(&local.processes, "up", number, Value::Null, "is up"),
+                    ChildEvent::Up => self.report(&local.processes, "up", number, Value::Null, "is up"),
                     ChildEvent::Ended { status, again_in, .. } => {
                         self.ended(&local.processes, number, &status, again_in)
                     }
@@ -333,7 +333,7 @@ impl RingProcesses<'_> {
         match again_in {
             Some(wait) => {
                 let words = format!("ended by itself ({status}), and is started again in {}", show(wait));
-                self.say(
+                self.report(
                     nodes,
                     "ended",
                     number,
@@ -344,7 +344,7 @@ impl RingProcesses<'_> {
             None => {
                 let log = self.args.dir.join(format!("{}.log", self.members[number].port()));
                 let words = format!("died too often ({status}) and is not restarted; its log: {}", log.display());
-                self.say(
+                self.report(
                     nodes,
                     "given_up",
                     number,

@@ -71,8 +71,8 @@ fn selected(args: &Args, target: &RingTarget<'_>) -> Result<Vec<UploadRow>, CliE
     loop {
         let prefix = args.prefix.clone().unwrap_or_default();
         let lines = target.ask(&RingRequest::Json(JsonRequest::Uploads { prefix, after }))?;
-        uploads.append(&mut target.well(rows_of(&lines))?);
-        after = target.well(end_of(&lines))?;
+        uploads.append(&mut target.or_fail(rows_of(&lines))?);
+        after = target.or_fail(end_of(&lines))?;
         if after.is_none() {
             break;
         }
@@ -96,13 +96,13 @@ fn abort(uploads: &[UploadRow], target: &RingTarget<'_>) -> Result<(), CliError>
         let aborted = target.client.ask(&request).map_err(|error| target.failed(&error, Some(name.as_str())));
         match outcomes.add(name.as_str(), aborted) {
             Ok(_) => {
-                let mut told = described(upload);
-                told["done"] = "aborted".into();
-                target.terminal.report(target.json, &told, &format!("{name} aborted (upload {})", id.upload_id()));
+                let mut report = described(upload);
+                report["done"] = "aborted".into();
+                target.terminal.report(target.json, &report, &format!("{name} aborted (upload {})", id.upload_id()));
             }
             Err(error) => target.terminal.complain(&error.message),
         }
-        if !outcomes.may_go_on() {
+        if !outcomes.should_continue() {
             break;
         }
     }

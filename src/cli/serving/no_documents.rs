@@ -1,4 +1,8 @@
-//! Marks the folder of a server without documents. One document in its log would keep that server from starting.
+//! Keeps documents out of the data directory of a server that has no document store, such as a ring node.
+//!
+//! That server could not apply an entry with a document, so one mistaken `docs` command would keep it from starting.
+//! Each server therefore leaves a marker file, which the `docs` commands check. Users' programs leave none, so their
+//! logs are inspected instead.
 
 use crate::node::Running;
 use crate::protocol::replicated_log::ReadOutcome;
@@ -6,7 +10,7 @@ use crate::runtime::transport::private;
 use std::path::Path;
 use std::time::Duration;
 
-/// The name of the mark, an empty file.
+/// The marker of a server without documents, an empty file.
 const MARK: &str = "no-documents";
 /// The mark of a server with documents, whose log may have none yet.
 const CONTRARY_MARK: &str = "has-documents";
@@ -22,7 +26,8 @@ pub(super) fn update(running: &Running, dir: &Path, has_documents: bool) {
         let _ = private::file_options().create(true).append(true).open(dir.join(CONTRARY_MARK));
     } else if !mark.exists() {
         std::thread::spawn(move || {
-            // This server may be the mistake. Only a read proves that it can apply the whole log.
+            // This server may have been started by mistake on a directory with documents. A successful read proves that
+            // it has applied the whole log, so set the marker only then.
             while node.call(ReadOutcome { key: 0 }, RETRY).is_err() {
                 if node.handle().has_stopped() {
                     return;
@@ -58,9 +63,10 @@ pub(in crate::cli) fn check_log(node: &Running, dir: &Path) -> Result<(), crate:
     const LOADING: Duration = Duration::from_secs(60);
     // A new leader may not have applied its last entries yet, and a read waits for them.
     let read = node.call(ReadOutcome { key: 0 }, LOADING);
-    // A log that does not answer takes no document either, and the write names the cause.
+    // If the log does not answer, the write that follows fails too, and reports the cause.
     let channels: Vec<(Kind, bool)> = read.and_then(|_| node.call(ReadChannels, LOADING)).unwrap_or_default();
-    // No server writes these two, so its mark may be a mistake.
+    // Only users' programs write to these two channels. Data in them counts even in a directory with the marker of a
+    // document server, which may have been started there by mistake.
     let is_of_program =
         |channel: Kind| -> bool { [own_machines::CHANNEL, Kind::of(replicated_log::NAME)].contains(&channel) };
     let is_marked: bool = dir.join(CONTRARY_MARK).exists();

@@ -43,7 +43,8 @@ pub(in crate::cli) fn page_login(running: &Running) -> Option<String> {
 }
 
 impl Server {
-    /// Creates the node. It has the overview and the identity that its directory holds, and it demands credentials.
+    /// Creates the node. It has the overview, keeps the identity that is stored in its directory, and requires
+    /// credentials.
     pub(in crate::cli) fn new(config: &Config) -> Result<Self, CliError> {
         let mut node = config.clone().node().map_err(CliError::usage)?;
         node.has_overview().guard(Guard::Always);
@@ -164,7 +165,8 @@ impl Server {
         if !config.has("listen") && !config.has("port") {
             return Err(missing("listen", "the address for nodes and clients"));
         }
-        // A variable that a script has left unset looks like this. Scripts for the first node do it on purpose.
+        // An unset variable in a script gives an empty list. That is only a warning, because scripts do it on purpose
+        // for the first node.
         if let Some(key) = ["join", "has_peers"].into_iter().find(|key| config.has(key) && others.is_empty()) {
             log::warn!("'{key}' is given but empty, so with a new directory this node founds a cluster of its own");
         }

@@ -1,6 +1,6 @@
 //! Files, folders, patterns and pipes.
 
-use crate::cli::output_file::{OutputFile, Publish, protect_input, publish, unwritten};
+use crate::cli::output_file::{OutputFile, Publish, protect_input, publish, write_error};
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, output_file};
 use crate::service::stego::converter::Converter;
@@ -165,7 +165,7 @@ pub(super) fn write_with<T>(publish: Publish<T>, path: &Path, bytes: &[u8]) -> R
     let partial = |path: &Path| path.with_file_name(format!(".nodewright-{}.partial", std::process::id()));
     let written = OutputFile::create(path, partial)
         .and_then(|mut out| out.write_all(bytes).and_then(|()| out.finish_with(publish)));
-    written.map(drop).map_err(|error| unwritten(path, &error))
+    written.map(drop).map_err(|error| write_error(path, &error))
 }
 
 /// Fails if a path that the user has not typed holds anything but `bytes`. Equal bytes make a command safe to repeat.

@@ -216,9 +216,9 @@ fn for_each(
                 }
                 Err(CliError { status, message }) if json => {
                     terminal.json(&serde_json::json!({ "image": name, "status": word(status), "error": message }));
-                    Err(CliError::told())
+                    Err(CliError::already_reported())
                 }
-                Err(CliError { message, .. }) if message.is_empty() => Err(CliError::told()),
+                Err(CliError { message, .. }) if message.is_empty() => Err(CliError::already_reported()),
                 // The statuses of these commands have another meaning than those of a cluster's clients.
                 Err(CliError { message, .. }) => Err(CliError::failed(format!("{name}: {message}"))),
             };
@@ -228,7 +228,7 @@ fn for_each(
     }
     bar.finish_and_clear();
     if !interrupts.is_empty() {
-        let message = format!("interrupted, {}: repeat the command for the others", outcomes.sum("done"));
+        let message = format!("interrupted, {}: repeat the command for the others", outcomes.summary("done"));
         return Err(CliError::interrupted(message));
     }
     let failure = outcomes.finish("done", "the command is safe to repeat").err();

@@ -54,17 +54,17 @@ pub struct Args {
 
 /// Heartbeat interval and timeouts of the servers, in seconds.
 #[derive(Copy, Clone)]
-pub struct PollInterval {
+pub struct ElectionTiming {
     heartbeat: f64,
     failure: f64,
     election: f64,
 }
 
-impl PollInterval {
+impl ElectionTiming {
     /// Fast timing for a cluster on one machine.
-    pub const QUICK: PollInterval = PollInterval { heartbeat: 0.1, failure: 0.5, election: 0.4 };
+    pub const QUICK: ElectionTiming = ElectionTiming { heartbeat: 0.1, failure: 0.5, election: 0.4 };
     /// Timing from the configuration files of existing servers.
-    pub const AS_IN_FILES: PollInterval = PollInterval { heartbeat: 1.0, failure: 3.0, election: 2.0 };
+    pub const AS_IN_FILES: ElectionTiming = ElectionTiming { heartbeat: 1.0, failure: 3.0, election: 2.0 };
 }
 
 /// The servers on this machine; killed when dropped.
@@ -82,7 +82,7 @@ impl StegoCluster {
         servers: u16,
         base_port: Option<u16>,
         workers: u32,
-        pace: PollInterval,
+        timing: ElectionTiming,
         insecure: bool,
     ) -> Result<Self, CliError> {
         let mut local = LocalCluster::claim(dir, Layout::Stego)?;
@@ -100,12 +100,14 @@ impl StegoCluster {
             let folder = cluster.local.folder_options(&name);
             cluster.local.add_node("stego", &name, PagePort::Own)?.args(["--json", "--config"]).arg(file).args(folder);
         }
-        cluster.write_files(workers, pace).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
+        cluster
+            .write_files(workers, timing)
+            .map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
         Ok(cluster)
     }
 
-    fn write_files(&self, workers: u32, pace: PollInterval) -> io::Result<()> {
-        let PollInterval { heartbeat, failure, election } = pace;
+    fn write_files(&self, workers: u32, timing: ElectionTiming) -> io::Result<()> {
+        let ElectionTiming { heartbeat, failure, election } = timing;
         for (number, address) in self.addresses.iter().enumerate() {
             let others = self.addresses.iter().enumerate().filter(|(other, _)| *other != number);
             let peers: Vec<String> =
@@ -177,8 +179,8 @@ impl StegoCluster {
 pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     refuse_node_variables()?;
     let interrupted = stop_requests(false)?;
-    let pace = if args.as_in_files { PollInterval::AS_IN_FILES } else { PollInterval::QUICK };
-    let mut cluster = StegoCluster::open(&args.dir, args.servers, args.base_port, args.workers, pace, args.insecure)?;
+    let timing = if args.as_in_files { ElectionTiming::AS_IN_FILES } else { ElectionTiming::QUICK };
+    let mut cluster = StegoCluster::open(&args.dir, args.servers, args.base_port, args.workers, timing, args.insecure)?;
     let say = |event: &str, number: usize, address: &str, pid: Option<u32>, words: &str| {
         let name = format!("server{}", number + 1);
         if args.json {

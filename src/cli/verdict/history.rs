@@ -9,10 +9,10 @@ use std::io::BufReader;
 use std::path::Path;
 
 /// Index of an incarnation within a run.
-pub type LifelineNumber = u16;
+pub type IncarnationIndex = u16;
 
 /// A message, identified by its origin and sequence number.
-pub type RecordedMessage = (LifelineNumber, u32);
+pub type RecordedMessage = (IncarnationIndex, u32);
 
 /// One event of an incarnation.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub enum HistoryEvent {
     /// That broadcast was refused.
     Refused(u32),
     /// The incarnation delivered a message.
-    Delivered(LifelineNumber, u32),
+    Delivered(IncarnationIndex, u32),
 }
 
 /// Recorded history of one incarnation.
@@ -54,7 +54,7 @@ pub struct NodeHistory {
 #[derive(Debug, Default)]
 pub struct Histories {
     incarnations: Vec<NodeHistory>,
-    numbers: BTreeMap<Incarnation, LifelineNumber>,
+    numbers: BTreeMap<Incarnation, IncarnationIndex>,
     deliveries: BTreeSet<Delivery>,
     /// Number of configured voters, according to the records.
     pub voters: usize,
@@ -91,7 +91,7 @@ impl Histories {
     }
 
     /// Begins the history that `header` opens.
-    pub fn open(&mut self, header: &HistoryRecord) -> Result<LifelineNumber, String> {
+    pub fn open(&mut self, header: &HistoryRecord) -> Result<IncarnationIndex, String> {
         let HistoryRecord::Incarnation { incarnation, name, delivery, .. } = header else {
             return Err("the records do not begin with a header".to_string());
         };
@@ -107,7 +107,7 @@ impl Histories {
     }
 
     /// Appends `record` to the history with the index `number`.
-    pub fn add(&mut self, number: LifelineNumber, record: &HistoryRecord) -> Result<(), String> {
+    pub fn add(&mut self, number: IncarnationIndex, record: &HistoryRecord) -> Result<(), String> {
         let event = match record {
             HistoryRecord::Broadcast { n } => Some(HistoryEvent::Broadcast(narrow(*n)?)),
             HistoryRecord::Refused { n } => Some(HistoryEvent::Refused(narrow(*n)?)),
@@ -143,7 +143,7 @@ impl Histories {
 
     fn delivered(
         &mut self,
-        number: LifelineNumber,
+        number: IncarnationIndex,
         delivered: &DeliveryRecord,
     ) -> Result<Option<HistoryEvent>, String> {
         let at = (delivered.batch, delivered.index);
@@ -166,12 +166,12 @@ impl Histories {
         }
     }
 
-    fn number(&mut self, incarnation: Incarnation) -> Result<LifelineNumber, String> {
+    fn number(&mut self, incarnation: Incarnation) -> Result<IncarnationIndex, String> {
         if let Some(number) = self.numbers.get(&incarnation) {
             return Ok(*number);
         }
         let number =
-            LifelineNumber::try_from(self.incarnations.len()).map_err(|_| "too many incarnations for a verdict")?;
+            IncarnationIndex::try_from(self.incarnations.len()).map_err(|_| "too many incarnations for a verdict")?;
         self.numbers.insert(incarnation, number);
         self.incarnations.push(NodeHistory {
             incarnation,

@@ -1,6 +1,6 @@
 //! Computes a verdict from histories, without side effects.
 
-use super::history::{Histories, HistoryEvent, LifelineNumber, NodeHistory, RecordedMessage};
+use super::history::{Histories, HistoryEvent, IncarnationIndex, NodeHistory, RecordedMessage};
 use crate::protocol::delivery::{Delivery, Guarantee, Order};
 use serde::Serialize;
 
@@ -74,7 +74,7 @@ pub struct NodeTotals {
 }
 
 /// Maximum number of findings of one kind that are reported individually.
-const TOLD_MAX: usize = 5;
+const LISTED_MAX: usize = 5;
 
 /// Judges a run of `expected` nodes (as many as the records say, if `None`).
 pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<NodeTotals>, Vec<Finding>) {
@@ -83,12 +83,12 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
     let mut failed = false;
     let delivery = histories.delivery().unwrap_or_else(|why| {
         failed = true;
-        findings.tell("damaged", "", why);
+        findings.add("damaged", "", why);
         Delivery::BestEffort
     });
     for defect in &histories.defects {
         failed = true;
-        findings.tell("damaged", "", defect.clone());
+        findings.add("damaged", "", defect.clone());
     }
     let declared = || incarnations.iter().filter(|history| history.declared);
     let mut nodes: Vec<_> = declared().map(|history| history.incarnation.node).collect();
@@ -97,7 +97,7 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
     let expected = expected.unwrap_or(histories.voters);
     if nodes.len() < expected {
         failed = true;
-        findings.tell("silent", "", format!("{} of {expected} nodes left records", nodes.len()));
+        findings.add("silent", "", format!("{} of {expected} nodes left records", nodes.len()));
     }
 
     let mut sorted: Vec<Vec<RecordedMessage>> = incarnations.iter().map(deliveries).collect();
@@ -106,7 +106,7 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
         sorted.sort_unstable();
         for pair in sorted.windows(2).filter(|pair| pair[0] == pair[1]) {
             duplicated += 1;
-            findings.tell("duplicated", &history.name, describe(incarnations, pair[0]));
+            findings.add("duplicated", &history.name, describe(incarnations, pair[0]));
         }
         sorted.dedup();
     }
@@ -114,20 +114,20 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
     let survivors: Vec<usize> =
         (0..incarnations.len()).filter(|at| up_throughout(histories, &incarnations[*at])).collect();
     if survivors.is_empty() {
-        findings.tell("unjudged", "", "no node was up throughout: lost messages cannot be detected".to_string());
+        findings.add("unjudged", "", "no node was up throughout: lost messages cannot be detected".to_string());
     }
     let mut lost: Vec<RecordedMessage> = Vec::new();
     let due = due(incarnations, &sorted, delivery.guarantee());
     for at in &survivors {
         for message in due.iter().filter(|message| sorted[*at].binary_search(message).is_err()) {
             lost.push(*message);
-            findings.tell("lost", &incarnations[*at].name, describe(incarnations, *message));
+            findings.add("lost", &incarnations[*at].name, describe(incarnations, *message));
         }
     }
     for (history, sorted) in incarnations.iter().zip(&sorted).filter(|(history, _)| has_returned(histories, history)) {
         for message in missed_after_restart(incarnations, history, sorted) {
             lost.push(message);
-            findings.tell("lost", &history.name, describe(incarnations, message));
+            findings.add("lost", &history.name, describe(incarnations, message));
         }
     }
     lost.sort_unstable();
@@ -137,7 +137,7 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
     for history in incarnations {
         for message in out_of_order(incarnations, history, delivery.order()) {
             late += 1;
-            findings.tell("out_of_order", &history.name, describe(incarnations, message));
+            findings.add("out_of_order", &history.name, describe(incarnations, message));
         }
     }
 
@@ -158,7 +158,7 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
         restored: incarnations.iter().map(|history| history.restored).sum(),
         rss_bytes_max: totals.iter().map(|totals| totals.rss_bytes_max).max().unwrap_or(0),
     };
-    (verdict, totals, findings.into_told())
+    (verdict, totals, findings.into_list())
 }
 
 /// Returns whether the node never restarted and ran until the end.
@@ -184,15 +184,15 @@ fn has_returned(histories: &Histories, history: &NodeHistory) -> bool {
         && !histories.incarnations().iter().any(is_later)
 }
 
-/// Returns the broadcasts of surviving senders that a restarted `receiver` owes. It may begin late. But it must hear each
-/// sender to the end, and without a hole once they are connected.
+/// Returns the broadcasts of surviving senders that a restarted `receiver` should have delivered, but has not. It may
+/// miss the first ones. But it must deliver each sender's last messages, and leave no gap once the two are connected.
 fn missed_after_restart(
     incarnations: &[NodeHistory],
     receiver: &NodeHistory,
     sorted: &[RecordedMessage],
 ) -> Vec<RecordedMessage> {
     let mut missed = Vec::new();
-    for (origin, sender) in (0..=LifelineNumber::MAX).zip(incarnations).filter(|(_, sender)| sender.ended_well) {
+    for (origin, sender) in (0..=IncarnationIndex::MAX).zip(incarnations).filter(|(_, sender)| sender.ended_well) {
         let heard = || sorted.iter().filter(|message| message.0 == origin).map(|message| message.1);
         let (first, last) = (heard().min().unwrap_or(0), heard().max().unwrap_or(u32::MAX));
         let connected = first_broadcast_to(sender, receiver);
@@ -242,7 +242,7 @@ fn broadcasts(history: &NodeHistory) -> Vec<u32> {
 fn due(incarnations: &[NodeHistory], sorted: &[Vec<RecordedMessage>], guarantee: Guarantee) -> Vec<RecordedMessage> {
     let mut due = Vec::new();
     for (number, history) in incarnations.iter().enumerate().filter(|(_, history)| history.ended_well) {
-        let number = LifelineNumber::try_from(number).expect("all incarnation indexes fit this type");
+        let number = IncarnationIndex::try_from(number).expect("all incarnation indexes fit this type");
         due.extend(broadcasts(history).into_iter().map(|n| (number, n)));
     }
     for (history, sorted) in incarnations.iter().zip(sorted) {
@@ -279,7 +279,7 @@ fn created(incarnations: &[NodeHistory], sorted: &[Vec<RecordedMessage>], findin
             let unknown = !incarnations[at].ended_well && *n > highest[at];
             if !unknown && broadcast[at].binary_search(n).is_err() {
                 any = true;
-                findings.tell("created", &history.name, describe(incarnations, (*origin, *n)));
+                findings.add("created", &history.name, describe(incarnations, (*origin, *n)));
             }
         }
     }
@@ -301,7 +301,7 @@ fn silent(histories: &Histories, sorted: &[Vec<RecordedMessage>], findings: &mut
         let has_heard = sorted.iter().any(|(origin, _)| is_other(&incarnations[usize::from(*origin)]));
         if !has_heard && incarnations.iter().any(|other| is_other(other) && other.ended_well && has_sent(other)) {
             any = true;
-            findings.tell(
+            findings.add(
                 "silent",
                 &history.name,
                 format!("{} delivered nothing from other nodes", history.incarnation),
@@ -337,27 +337,27 @@ fn describe(incarnations: &[NodeHistory], (origin, n): RecordedMessage) -> Strin
 /// Findings, the first few of each sort in full and the rest as a count.
 #[derive(Default)]
 struct Findings {
-    told: Vec<Finding>,
-    untold: Vec<(&'static str, usize)>,
+    listed: Vec<Finding>,
+    omitted: Vec<(&'static str, usize)>,
 }
 
 impl Findings {
-    fn tell(&mut self, finding: &'static str, node: &str, what: String) {
-        if self.told.iter().filter(|told| told.finding == finding).count() < TOLD_MAX {
-            self.told.push(Finding { finding, node: node.to_string(), what });
+    fn add(&mut self, finding: &'static str, node: &str, what: String) {
+        if self.listed.iter().filter(|listed| listed.finding == finding).count() < LISTED_MAX {
+            self.listed.push(Finding { finding, node: node.to_string(), what });
             return;
         }
-        match self.untold.iter_mut().find(|(untold, _)| *untold == finding) {
+        match self.omitted.iter_mut().find(|(omitted, _)| *omitted == finding) {
             Some((_, count)) => *count += 1,
-            None => self.untold.push((finding, 1)),
+            None => self.omitted.push((finding, 1)),
         }
     }
 
-    fn into_told(mut self) -> Vec<Finding> {
-        for (finding, count) in self.untold {
-            self.told.push(Finding { finding, node: String::new(), what: format!("and {count} more") });
+    fn into_list(mut self) -> Vec<Finding> {
+        for (finding, count) in self.omitted {
+            self.listed.push(Finding { finding, node: String::new(), what: format!("and {count} more") });
         }
-        self.told
+        self.listed
     }
 }
 
@@ -373,7 +373,7 @@ fn out_of_order(incarnations: &[NodeHistory], receiver: &NodeHistory, order: Ord
     if order == Order::None {
         return Vec::new();
     }
-    let mut first: Vec<(LifelineNumber, u32, usize)> =
+    let mut first: Vec<(IncarnationIndex, u32, usize)> =
         positioned_deliveries(receiver).map(|(at, (o, n))| (o, n, at)).collect();
     first.sort_unstable();
     let seen_before = |origin, n, at| {

@@ -45,12 +45,12 @@ pub struct Args {
 pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let histories = load(&args.dir).map_err(CliError::usage)?;
     let (verdict, totals, findings) = judge(&histories, args.nodes);
-    tell(terminal, args.json, &verdict, &totals, &findings);
-    if verdict.ok() { Ok(()) } else { Err(CliError::told()) }
+    print_verdict(terminal, args.json, &verdict, &totals, &findings);
+    if verdict.ok() { Ok(()) } else { Err(CliError::already_reported()) }
 }
 
 /// Prints the totals of each incarnation, then the findings, then the verdict.
-pub fn tell(terminal: &Terminal, json: bool, verdict: &Verdict, totals: &[NodeTotals], findings: &[Finding]) {
+pub fn print_verdict(terminal: &Terminal, json: bool, verdict: &Verdict, totals: &[NodeTotals], findings: &[Finding]) {
     if json {
         totals.iter().for_each(|totals| terminal.json(totals));
         findings.iter().for_each(|finding| terminal.json(finding));

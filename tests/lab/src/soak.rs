@@ -6,7 +6,7 @@ use nodewright::cli::mesh::{FaultAction, MeshPlan, run_plan};
 use nodewright::cli::records::ProcessSample;
 use nodewright::cli::terminal::{Colour, Terminal};
 use nodewright::cli::values::{duration, show};
-use nodewright::cli::verdict::{Histories, NodeTotals, tell};
+use nodewright::cli::verdict::{Histories, NodeTotals, print_verdict};
 use nodewright::cli::{CliError, payload};
 use nodewright::protocol::delivery::Delivery;
 use serde::Serialize;
@@ -134,8 +134,8 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
     if args.run_for < FULL && !args.json {
         terminal.line("a short dose: its quarters are compared, which says less than minutes do (--for 10m)");
     }
-    tell(terminal, args.json, &verdict, &outcome.totals, &outcome.findings);
-    if verdict.ok() { Ok(()) } else { Err(CliError::told()) }
+    print_verdict(terminal, args.json, &verdict, &outcome.totals, &outcome.findings);
+    if verdict.ok() { Ok(()) } else { Err(CliError::already_reported()) }
 }
 
 /// From this length on, whole minutes are compared.

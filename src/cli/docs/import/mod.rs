@@ -184,7 +184,7 @@ fn open<'t>(args: &ImportArgs, terminal: &'t Terminal) -> Result<Option<StoreTar
     let mut target = args.at.open_to_read(terminal)?;
     match target.client.count(&args.collection, &json!({})) {
         Err(problem) if args.create && problem.code == "no_collection" => Ok(None),
-        count => target.well(count).map(|_| Some(target)),
+        count => target.or_fail(count).map(|_| Some(target)),
     }
 }
 

@@ -220,15 +220,15 @@ fn suspicions_and_findings_are_counted() {
     let mut run = good();
     let peer = |standing| HistoryRecord::Peer { incarnation: BETA, standing };
     run[0].1.splice(0..0, [peer(PeerState::Suspected), peer(PeerState::Restored), peer(PeerState::Suspected)]);
-    let (told, _) = verdict(Delivery::UniformCausal, &run);
-    assert!(told.ok());
-    assert_eq!((told.suspected, told.restored), (2, 1));
+    let (result, _) = verdict(Delivery::UniformCausal, &run);
+    assert!(result.ok());
+    assert_eq!((result.suspected, result.restored), (2, 1));
     for n in 3..20 {
         run[0].1.insert(0, b(n));
     }
-    let (told, findings) = verdict(Delivery::Uniform, &run);
-    assert_eq!(told.lost, 17);
-    assert_eq!(findings.len(), TOLD_MAX + 1);
+    let (result, findings) = verdict(Delivery::Uniform, &run);
+    assert_eq!(result.lost, 17);
+    assert_eq!(findings.len(), LISTED_MAX + 1);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::process_use::{ProcessUse, TICKS_PER_SECOND};
 use super::rounds::{Measured, TimedSample};
 use super::stego::{PAYLOAD_BYTES, cover, thread_time};
 use bytes::Bytes;
-use nodewright::cli::stego::up::{PollInterval, StegoCluster};
+use nodewright::cli::stego::up::{ElectionTiming, StegoCluster};
 use nodewright::cli::terminal::Terminal;
 use nodewright::service::stego::api::StegoClient;
 use nodewright::service::stego::service::{OwnerKey, TaskId, TaskInput, TaskReply, TaskRequest};
@@ -41,9 +41,9 @@ fn failed(failure: nodewright::cli::CliError) -> io::Error {
 }
 
 impl Service {
-    fn start(name: &str, servers: u16, workers: u32, pace: PollInterval) -> io::Result<Self> {
+    fn start(name: &str, servers: u16, workers: u32, timing: ElectionTiming) -> io::Result<Self> {
         let dir = std::env::temp_dir().join(format!("nodewright-bench-{name}-{}", std::process::id()));
-        let cluster = StegoCluster::open(&dir, servers, None, workers, pace, true).map_err(failed)?;
+        let cluster = StegoCluster::open(&dir, servers, None, workers, timing, true).map_err(failed)?;
         let mut service = Service { cluster, dir, leader: 0 };
         for number in 0..service.cluster.server_count() {
             service.cluster.local.processes.start(number)?;
@@ -202,20 +202,20 @@ impl Bench<'_> {
     /// Compares the service with the library, two workers with one, and assignments with the baseline log.
     pub(super) fn stego_service(&self, show: &dyn Fn(Measurement)) -> io::Result<()> {
         let cover = Bytes::from(cover(800, 600, false)?);
-        let one = Service::start("stego-one", 1, 1, PollInterval::QUICK)?;
+        let one = Service::start("stego-one", 1, 1, ElectionTiming::QUICK)?;
         let tasks = |service, clients, by_clock| Tasks { service, clients, cover: cover.clone(), by_clock };
         let paired = self.pair("stego service", &mut tasks(&one, 2, None), &mut LibraryBaseline(cover.clone()))?;
         let rss_bytes_max = one.resident_bytes_max();
         show(Measurement { rss_bytes_max, clients: Some(2), ..self.figure("stego service".into(), "1/s", 1, &paired) });
 
-        let two = Service::start("stego-two", 1, 2, PollInterval::QUICK)?;
+        let two = Service::start("stego-two", 1, 2, ElectionTiming::QUICK)?;
         let name = "stego service 2 workers";
         let paired = self.pair(name, &mut tasks(&two, 4, Some(1.0)), &mut tasks(&one, 4, Some(2.0)))?;
         let rss_bytes_max = two.resident_bytes_max();
         show(Measurement { rss_bytes_max, clients: Some(4), ..self.figure(name.into(), "1/s", 1, &paired) });
         drop((one, two));
 
-        let three = Service::start("stego-three", 3, 1, PollInterval::QUICK)?;
+        let three = Service::start("stego-three", 3, 1, ElectionTiming::QUICK)?;
         let mut limit = PlainLog::start(256, three.dir.join("plain"))?;
         let mut plain = ClientLoad { child: &mut limit.first, clients: ASSIGNING };
         let paired = self.pair("stego assignments", &mut Assignments(&three), &mut plain)?;
@@ -229,11 +229,11 @@ impl Bench<'_> {
 /// Kills the leader repeatedly and measures the time from each kill to the next assignment.
 /// Runs with the settings of `stego up`, then with the settings from existing server configuration files.
 pub(super) fn failover(kills: usize, terminal: &Terminal, json: bool) -> io::Result<()> {
-    for (name, pace, kills) in [
-        ("failover stego", PollInterval::QUICK, kills),
-        ("failover stego as in files", PollInterval::AS_IN_FILES, kills.min(SLOW_KILLS)),
+    for (name, timing, kills) in [
+        ("failover stego", ElectionTiming::QUICK, kills),
+        ("failover stego as in files", ElectionTiming::AS_IN_FILES, kills.min(SLOW_KILLS)),
     ] {
-        let mut nanos = measured_failover(name, pace, kills, terminal)?;
+        let mut nanos = measured_failover(name, timing, kills, terminal)?;
         nanos.sort_unstable();
         let ms = |nanos: u64| nanos as f64 / 1e6;
         let middle = median(nanos.iter().map(|it| ms(*it)).collect());
@@ -250,8 +250,8 @@ pub(super) fn failover(kills: usize, terminal: &Terminal, json: bool) -> io::Res
     Ok(())
 }
 
-fn measured_failover(name: &str, pace: PollInterval, kills: usize, terminal: &Terminal) -> io::Result<Vec<u64>> {
-    let mut service = Service::start("stego-failover", 3, 1, pace)?;
+fn measured_failover(name: &str, timing: ElectionTiming, kills: usize, terminal: &Terminal) -> io::Result<Vec<u64>> {
+    let mut service = Service::start("stego-failover", 3, 1, timing)?;
     let addresses = service.cluster.addresses();
     let mut nanos = Vec::new();
     for kill in 0..kills {

@@ -180,7 +180,7 @@ fn many(command: &ReplayCommand<'_>, setup: &Setup, args: &Args, terminal: &Term
 
 fn exit_status(has_failed: bool, undecided: u64) -> Result<(), CliError> {
     match (has_failed, undecided) {
-        (true, _) => Err(CliError::told()),
+        (true, _) => Err(CliError::already_reported()),
         (false, 0) => Ok(()),
         (false, _) => {
             Err(CliError::undecided("a check has given up, so these worlds prove nothing: use fewer --operations"))

@@ -149,7 +149,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         ));
         verdict.problems.iter().for_each(|problem| terminal.line(problem));
     }
-    if verdict.verdict == "ok" { Ok(()) } else { Err(CliError::told()) }
+    if verdict.verdict == "ok" { Ok(()) } else { Err(CliError::already_reported()) }
 }
 
 fn soak(args: &Args, dir: &std::path::Path, terminal: &Terminal) -> Result<SoakVerdict, CliError> {
