@@ -2,6 +2,7 @@
 
 use super::client::{self, TrustedRoots};
 use super::error::HandshakeError;
+use crate::runtime::transport::PeerAddr;
 use std::fmt;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -52,8 +53,8 @@ impl Endpoint {
     }
 
     /// Returns the name or the IP address that the server's certificate must contain.
-    fn host(&self) -> &str {
-        self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host).trim_matches(['[', ']'])
+    fn host(&self) -> String {
+        self.address.parse::<PeerAddr>().map_or_else(|_| self.address.clone(), |address| address.host)
     }
 
     /// Makes the handshake on a new connection, if this endpoint uses TLS. The socket's timeouts apply.
@@ -61,7 +62,7 @@ impl Endpoint {
         if !self.is_tls {
             return Ok(Box::new(stream));
         }
-        Ok(Box::new(client::handshake_blocking(stream, self.host(), self.roots.as_ref())?))
+        Ok(Box::new(client::handshake_blocking(stream, &self.host(), self.roots.as_ref())?))
     }
 
     /// Makes the handshake on a new connection. The caller limits the time.
@@ -70,7 +71,7 @@ impl Endpoint {
         &self,
         stream: tokio::net::TcpStream,
     ) -> Result<impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + Sync + use<>, HandshakeError> {
-        client::handshake(stream, self.host(), self.roots.as_ref()).await
+        client::handshake(stream, &self.host(), self.roots.as_ref()).await
     }
 }
 
@@ -94,7 +95,7 @@ mod tests {
             ("https://[::1]:81/", "[::1]:81", "::1", true),
         ] {
             let endpoint = Endpoint::new(text, None);
-            assert_eq!((endpoint.address(), endpoint.host(), endpoint.is_tls()), (address, host, is_tls), "{text}");
+            assert_eq!((endpoint.address(), &*endpoint.host(), endpoint.is_tls()), (address, host, is_tls), "{text}");
         }
     }
 }

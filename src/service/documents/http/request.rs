@@ -13,7 +13,6 @@ use crate::web::server::turns::Owner;
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -127,15 +126,8 @@ impl HttpRequest {
     /// Returns the timeout from the query, such as `within=500ms`. A bare number means seconds.
     fn within(&self) -> Result<Duration, Problem> {
         let Some(text) = self.query.get("within") else { return Ok(TIMEOUT) };
-        let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len()));
-        let factor = match unit {
-            "ms" => Some(1),
-            "s" | "" => Some(1000),
-            "m" => Some(60_000),
-            _ => None,
-        };
-        let ms = factor.and_then(|factor| number.parse::<u64>().ok()?.checked_mul(factor));
-        match ms.map(Duration::from_millis).filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUT_MAX) {
+        let timeout = text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text));
+        match timeout.ok().filter(|timeout| (Duration::from_millis(1)..=TIMEOUT_MAX).contains(timeout)) {
             Some(timeout) => Ok(timeout),
             None => Err(Problem::bad("within", format!("bad timeout '{text}': use 500ms, 10s or 2m (at most 5m)"))),
         }

@@ -224,6 +224,34 @@ fn bad_bodies_are_refused_and_say_why() {
 }
 
 #[test]
+fn a_timeout_has_a_unit_or_is_in_seconds() {
+    let server = serve(HttpOptions::default());
+    let status = |within: &str| ask(server.local_addr(), "GET", &format!("/v1/collections?within={within}"), "").0;
+    assert_eq!(["90", "500ms", "10s", "5m", "1m30s"].map(status), [200; 5]);
+    assert_eq!(["0", "301", "6m", "1us", "-1s", "soon", ""].map(status), [400; 7]);
+}
+
+#[test]
+fn a_body_is_utf8_or_has_a_byte_order_mark() {
+    let server = serve(HttpOptions::default());
+    let add = |body: &[u8]| {
+        let mut stream = TcpStream::connect(server.local_addr()).expect("listens");
+        let head = "POST /v1/collections/c/documents HTTP/1.1\r\nhost: localhost\r\nconnection: close";
+        write!(stream, "{head}\r\ncontent-length: {}\r\n\r\n", body.len()).expect("is sent");
+        stream.write_all(body).expect("is sent");
+        raw_on(stream, "")
+    };
+    let marked = "\u{feff}{\"city\":\"Köln\"}";
+    let little_endian = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+    let big_endian = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_be_bytes));
+    assert_eq!([marked.as_bytes(), &little_endian[..], &big_endian[..]].map(|body| add(body).0), [201; 3]);
+    for (body, why) in [(&b"{\"city\":\"K\xf6ln\"}"[..], "is not UTF-8"), (&big_endian[..5], "is not UTF-16BE")] {
+        let (status, problem) = add(body);
+        assert!(status == 400 && problem.contains(why), "{problem}");
+    }
+}
+
+#[test]
 fn bad_heads_are_refused_and_say_why() {
     let server = serve(HttpOptions::default());
     let to = server.local_addr();

@@ -5,6 +5,7 @@ use super::long_downloads::{LongDownload, LongDownloads};
 use super::names::Names;
 use super::node_connection::{NodeConnection, OpenError};
 use super::options::{GatewayLimits, NodeEncryption};
+use crate::runtime::transport::PeerAddr;
 use crate::service::ring::name::FileName;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::rendezvous::ranked;
@@ -297,15 +298,13 @@ impl Nodes {
 
     /// Reads a netmap received from `from`. Its keys are ports, or `host:port` if two nodes use the same port.
     fn by_address(&self, from: &str, netmap: &Netmap) -> BTreeMap<String, NodeStatus> {
-        let host = from.rsplit_once(':').map_or(from, |(host, _)| host);
-        let address = |port: &String| {
-            if port.contains(':') {
-                return port.clone();
-            }
-            let named = self.named.iter().find(|node| node.rsplit_once(':').is_some_and(|(_, own)| own == port));
-            named.cloned().unwrap_or_else(|| format!("{host}:{port}"))
+        let sender = from.parse::<PeerAddr>().ok();
+        let complete = |key: &str| {
+            let port: u16 = key.parse().ok()?;
+            let named = self.named.iter().find(|node| node.parse::<PeerAddr>().is_ok_and(|node| node.port == port));
+            named.cloned().or_else(|| Some(PeerAddr { port, ..sender.clone()? }.to_string()))
         };
-        netmap.0.iter().map(|(port, status)| (address(port), *status)).collect()
+        netmap.0.iter().map(|(key, status)| (complete(key).unwrap_or_else(|| key.clone()), *status)).collect()
     }
 
     fn learn(&self, from: &str, cluster: Option<u64>, netmap: Netmap) {
@@ -416,5 +415,7 @@ mod tests {
         assert_eq!(order[..2].iter().collect::<std::collections::BTreeSet<_>>().len(), 2);
         assert!(order[..2].contains(&"two:7001".into()) && order[..2].contains(&"two:7002".into()), "{order:?}");
         assert!(order[2..].contains(&"one:7000".into()) && order[2..].contains(&"three:9".into()), "{order:?}");
+        let found = nodes.by_address("[::1]:7001", &Netmap::from_entries("7005=Alive").expect("a map"));
+        assert_eq!(Vec::from_iter(found.into_keys()), ["[::1]:7005"]);
     }
 }
