@@ -4,17 +4,21 @@
 //! **Guarantee.** A download continues only with the version that it has begun with. A request counts as *not done* only if
 //! it changes nothing, or if no node can have got all of it.
 
+use super::catalog::Labels;
 use super::name::FileName;
 use super::text::client_replies::{FileRow, ListLine, OK, RangeHeader, accepted};
-use super::text::json::JsonRequest;
+use super::text::json::{JsonRequest, LabelledPush, labels_line};
 use super::text::reply::ErrorCode;
-use super::text::{ClientError, RingRequest};
+use super::text::{ClientError, ExpectedVersion, RingRequest};
 use crate::base::error::Effect;
 use std::fmt::Display;
 use std::time::Duration;
 
 /// Delay before all nodes are tried again.
 pub(crate) const AGAIN_AFTER: Duration = Duration::from_millis(200);
+
+/// A connection that has been idle for longer is not used again, because a firewall may have dropped it silently.
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// Size of the buffers for bodies, in bytes.
 pub(crate) const BLOCK_BYTES: usize = 256 << 10;
@@ -24,6 +28,20 @@ pub(crate) const LINE_BYTES_MAX: usize = 16 << 10;
 
 /// Maximum length of all lines of a reply, in bytes.
 const REPLY_BYTES_MAX: usize = 16 << 20;
+
+/// Returns the request that stores a file, and the text that must follow the file's bytes. Without a `size`, the bytes
+/// are sent as a stream of frames.
+pub(crate) fn push_request(
+    name: FileName,
+    size: Option<u64>,
+    expected: Option<ExpectedVersion>,
+    labels: &Labels,
+) -> (RingRequest, String) {
+    match *labels == Labels::default() {
+        true => (RingRequest::push(name, size, expected), String::new()),
+        false => (RingRequest::PushLabelled(LabelledPush::of_file(name, size, expected)), labels_line(labels)),
+    }
+}
 
 /// Returns the line before a frame of a stream. The length 0 completes the file.
 pub(crate) fn frame_head(bytes: usize) -> String {

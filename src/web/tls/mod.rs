@@ -5,7 +5,7 @@
 //! | `server` `key_pair` `chain` | a server's certificate, which follows its files; one reading of them; its dates and names |
 //! | `node_port` | sessions of the ring's and the image service's clients |
 //! | `client` | the authorities that a client trusts; its handshake, and why a handshake failed |
-//! | `endpoint` `left_addresses` | an address, and whether it needs TLS; the order of a name's IP addresses |
+//! | `endpoint` `endpoints` | a server's address, and whether it needs TLS; a client's list of servers, and the order in which it tries them |
 //! | `pem` `provider` `error` | reads certificate files; the algorithms; errors |
 //! | `absent` | replaces `server` and `client` without the feature `tls`: asking for TLS is then an error |
 //!
@@ -18,11 +18,11 @@ mod chain;
 #[cfg(feature = "tls")]
 mod client;
 mod endpoint;
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+mod endpoints;
 mod error;
 #[cfg(feature = "tls")]
 mod key_pair;
-#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
-mod left_addresses;
 #[cfg(feature = "tls")]
 mod node_port;
 #[cfg(feature = "tls")]
@@ -37,10 +37,10 @@ use {absent as client, absent as server};
 
 pub use client::TrustedRoots;
 pub(crate) use endpoint::{BlockingStream, Endpoint};
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+pub(crate) use endpoints::Endpoints;
 pub(crate) use error::HandshakeError;
 pub use error::TlsError;
-#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
-pub(crate) use left_addresses::LeftAddresses;
 #[cfg(feature = "tls")]
 pub(crate) use node_port::PortCipher;
 pub(crate) use server::Acceptor;

@@ -4,7 +4,7 @@ use crate::service::ring::client_rules::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines
 use crate::service::ring::text::client_replies::OK;
 use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::{ClientError, RingRequest};
-use crate::web::tls::{BlockingStream, Endpoint, LeftAddresses};
+use crate::web::tls::{BlockingStream, Endpoint, Endpoints};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -15,8 +15,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// See the module.
 pub(super) struct Connection {
-    /// The endpoint, as the user has written it.
-    address: String,
+    endpoint: Endpoint,
     peer: SocketAddr,
     stream: BufReader<Box<dyn BlockingStream>>,
     /// The same socket, below TLS.
@@ -32,12 +31,12 @@ impl Connection {
     /// The error is temporary unless the token or the certificate is wrong.
     pub(super) fn open(
         endpoint: &Endpoint,
-        left: &LeftAddresses,
+        endpoints: &Endpoints,
         token: Option<&str>,
         timeout: Duration,
     ) -> Result<Self, ClientError> {
         let unreachable = |error: io::Error| ClientError::Unreachable(format!("{endpoint}: {error}"));
-        let addresses = left.order(endpoint.address().to_socket_addrs().map_err(unreachable)?);
+        let addresses = endpoints.order_ips(endpoint.address().to_socket_addrs().map_err(unreachable)?);
         let mut chosen = *addresses.last().ok_or_else(|| unreachable(ErrorKind::NotFound.into()))?;
         // A paused or removed node accepts connections. The test needs one of its own, because a gateway chooses the
         // node by the first request.
@@ -88,11 +87,11 @@ impl Connection {
         #[cfg(target_os = "linux")]
         let _ = socket2::SockRef::from(&socket).set_tcp_user_timeout(timeout); // it refuses more than 24 days
         let stream = BufReader::with_capacity(BLOCK_BYTES / 8, endpoint.prepare(socket.try_clone()?)?);
-        Ok(Connection { address: endpoint.to_string(), peer: address, stream, socket, session: None })
+        Ok(Connection { endpoint: endpoint.clone(), peer: address, stream, socket, session: None })
     }
 
-    pub(super) fn address(&self) -> &str {
-        &self.address
+    pub(super) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
     }
 
     pub(super) fn peer(&self) -> SocketAddr {
@@ -133,7 +132,7 @@ impl Connection {
 
     /// Sends a request without a body, and reads the lines of its reply.
     pub(super) fn ask(&mut self, request: &RingRequest) -> Result<Vec<String>, ClientError> {
-        self.say(format!("{request}\n").as_bytes()).map_err(|error| broken(request, false, &self.address, error))?;
+        self.say(format!("{request}\n").as_bytes()).map_err(|error| broken(request, false, &self.endpoint, error))?;
         self.reply(request, true)
     }
 
@@ -141,7 +140,7 @@ impl Connection {
     pub(super) fn reply(&mut self, request: &RingRequest, is_whole: bool) -> Result<Vec<String>, ClientError> {
         let mut reply = ReplyLines::to(request);
         loop {
-            let line = self.line().map_err(|error| broken(request, is_whole, &self.address, error))?;
+            let line = self.line().map_err(|error| broken(request, is_whole, &self.endpoint, error))?;
             if let Some(lines) = reply.add(line)? {
                 return Ok(lines);
             }

@@ -46,7 +46,7 @@ impl RangeReader {
         }
         let most = self.position.left().min(block.len() as u64) as usize;
         let read = if most == 0 { Ok(0) } else { connection.bytes(&mut block[..most]) };
-        let read = read.map_err(|error| broken(&self.position.request(), true, connection.address(), error))?;
+        let read = read.map_err(|error| broken(&self.position.request(), true, connection.endpoint(), error))?;
         self.position.advance(read);
         Ok(read)
     }

@@ -9,7 +9,7 @@ use crate::service::ring::client_rules::{BLOCK_BYTES, FolderEntry, ReadPosition}
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{FileRow, FileStat, PushReceipt, version};
 use crate::service::ring::text::{ClientError, ListRequest, RingRequest};
-use crate::web::tls::TrustedRoots;
+use crate::web::tls::{Endpoints, TrustedRoots};
 use std::fmt;
 use std::io::Read;
 use std::sync::Arc;
@@ -56,12 +56,10 @@ impl Client {
     /// Creates a client of these nodes or gateways, without connecting. An address is `host:port`, or `https://host:port`
     /// for TLS.
     pub fn new<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Self {
-        let (addresses, timeout) = (addresses.into_iter().map(Into::into).collect(), Duration::from_secs(30));
         Client(Arc::new(Pool::new(Settings {
-            addresses,
-            roots: None,
+            endpoints: Endpoints::new(addresses),
             token: None,
-            timeout,
+            timeout: Duration::from_secs(30),
             is_stale: false,
             waits_for_parts: true,
         })))
@@ -80,7 +78,7 @@ impl Client {
     /// Trusts only these authorities instead of the system's. Addresses without a scheme then use TLS too.
     #[must_use]
     pub fn trust(self, roots: TrustedRoots) -> Self {
-        self.with(|it| it.roots = Some(roots))
+        self.with(|it| it.endpoints.trust(roots))
     }
 
     /// Sets the time after which a connection without progress is given up, and for which a request is repeated from
@@ -335,6 +333,6 @@ fn read_all(
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("addresses", &self.0.settings().addresses).finish_non_exhaustive()
+        f.debug_struct("Client").field("addresses", &self.0.settings().endpoints.addresses()).finish_non_exhaustive()
     }
 }

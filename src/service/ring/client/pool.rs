@@ -2,11 +2,11 @@
 
 use super::connection::Connection;
 use crate::base::error::Effect;
-use crate::service::ring::client_rules::AGAIN_AFTER;
+use crate::service::ring::client_rules::{AGAIN_AFTER, IDLE_MAX};
 use crate::service::ring::text::json::JsonRequest;
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
-use crate::web::tls::{Endpoint, LeftAddresses, TrustedRoots};
+use crate::web::tls::{Endpoint, Endpoints};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -14,17 +14,13 @@ use std::time::{Duration, Instant};
 /// Time in which a node must answer a ping, if there are other addresses.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An older idle connection is not used again: a firewall may have dropped it without a sign.
-const IDLE_MAX: Duration = Duration::from_secs(5);
-
 /// Maximum number of idle connections.
 const CONNECTIONS_MAX: usize = 64;
 
 /// The settings of a client.
 #[derive(Clone)]
 pub(super) struct Settings {
-    pub(super) addresses: Vec<String>,
-    pub(super) roots: Option<TrustedRoots>,
+    pub(super) endpoints: Endpoints,
     pub(super) token: Option<String>,
     pub(super) timeout: Duration,
     pub(super) is_stale: bool,
@@ -43,18 +39,15 @@ pub(super) struct Pool {
 }
 
 struct State {
-    /// A node that has failed moves to the end.
-    endpoints: Vec<Endpoint>,
+    endpoints: Endpoints,
     /// The order in which they are tried; `None` until pings have decided it.
     order: Option<Vec<Endpoint>>,
-    left: LeftAddresses,
     idle: Vec<(Connection, Instant)>,
 }
 
 impl Pool {
     pub(super) fn new(settings: Settings) -> Self {
-        let endpoints = settings.addresses.iter().map(|it| Endpoint::new(it, settings.roots.as_ref())).collect();
-        let state = State { endpoints, order: None, left: LeftAddresses::default(), idle: Vec::new() };
+        let state = State { endpoints: settings.endpoints.clone(), order: None, idle: Vec::new() };
         Pool { settings, state: Mutex::new(state), unanswered: Arc::default() }
     }
 
@@ -175,8 +168,8 @@ impl Pool {
     }
 
     fn open(&self, endpoint: &Endpoint, timeout: Duration) -> Result<Connection, ClientError> {
-        let left = self.state().left.clone();
-        Connection::open(endpoint, &left, self.settings.token.as_deref(), timeout)
+        let endpoints = self.state().endpoints.clone();
+        Connection::open(endpoint, &endpoints, self.settings.token.as_deref(), timeout)
     }
 
     /// Ends a request that has failed with this error, or whose reply was read to its end.
@@ -185,8 +178,8 @@ impl Pool {
         match error.filter(|error| error.code() != Some(ErrorCode::NotFound)) {
             None if state.idle.len() < CONNECTIONS_MAX => state.idle.push((connection, Instant::now())),
             Some(error) if error.is_temporary() => {
-                state.endpoints.sort_by_key(|endpoint| endpoint.to_string() == connection.address());
-                state.left.add(connection.peer());
+                state.endpoints.demote(connection.endpoint());
+                state.endpoints.demote_ip(connection.peer());
                 state.order = None;
                 state.idle.clear();
             }
@@ -199,7 +192,7 @@ impl Pool {
     fn order(&self) -> Vec<Endpoint> {
         let endpoints = match &*self.state() {
             State { order: Some(order), .. } => return order.clone(),
-            State { endpoints, .. } => endpoints.clone(),
+            State { endpoints, .. } => Vec::from_iter(endpoints.iter()),
         };
         let (mut rest, mut silent) = (&endpoints[..], Vec::new());
         while let [endpoint, _, ..] = rest {

@@ -4,10 +4,9 @@ use super::connection::Connection;
 use super::pool::Pool;
 use crate::base::error::Effect;
 use crate::service::ring::catalog::Labels;
-use crate::service::ring::client_rules::{BLOCK_BYTES, broken, frame_head};
+use crate::service::ring::client_rules::{BLOCK_BYTES, broken, frame_head, push_request};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::PushReceipt;
-use crate::service::ring::text::json::{LabelledPush, labels_line};
 use crate::service::ring::text::{ClientError, ExpectedVersion, RingRequest};
 use std::io::{self, ErrorKind, Read};
 use std::sync::{Mutex, PoisonError};
@@ -93,13 +92,7 @@ pub(super) fn push(
     while size.is_none() && start.len() <= BLOCK_BYTES {
         size = (source.read(&mut start, BLOCK_BYTES / 4)? == 0).then_some(start.len() as u64);
     }
-    let (request, end) = match *labels == Labels::default() {
-        true => (RingRequest::push(name.clone(), size, options.expected), String::new()),
-        false => (
-            RingRequest::PushLabelled(LabelledPush::of_file(name.clone(), size, options.expected)),
-            labels_line(labels),
-        ),
-    };
+    let (request, end) = push_request(name.clone(), size, options.expected, labels);
     let tried = pool.retry(|| {
         let receipt = pool.write(|connection| exchange(connection, &request, (&start, size, &end), &mut source));
         let may_repeat = !options.is_tried_once && source.hash.count() == start.len() as u64;
@@ -128,13 +121,13 @@ fn exchange(
     };
     // The write has waited for the whole timeout already.
     if !is_whole && !connection.has_spoken() {
-        return Err(broken(request, false, connection.address(), "the upload has stalled"));
+        return Err(broken(request, false, connection.endpoint(), "the upload has stalled"));
     }
     // The node may have sent its reason before the connection broke.
     match connection.reply(request, is_whole) {
         // A gateway cannot tell how much of the request its node has got.
         Err(error) if !is_whole && error.effect() == Effect::Unknown => {
-            Err(broken(request, false, connection.address(), "the node has failed during the upload"))
+            Err(broken(request, false, connection.endpoint(), "the node has failed during the upload"))
         }
         reply => PushReceipt::read(&reply?),
     }

@@ -1,15 +1,13 @@
 //! Keeps connections to the nodes between two requests. A new connection costs more than a small request.
 
 use super::node_connection::NodeConnection;
+use crate::service::ring::client_rules::IDLE_MAX;
 use crate::web::BearerToken;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::ThreadId;
-use std::time::Duration;
 use tokio::time::Instant;
 
-/// An older connection is not used again: a firewall may have dropped it without a sign.
-const IDLE_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of idle connections to all nodes. One node takes 200 connections.
 const CONNECTIONS_MAX: usize = 128;
 

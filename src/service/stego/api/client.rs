@@ -9,7 +9,7 @@ use crate::service::stego::service::{
     ClientAction, ClientEvent, OwnerKey, StegoStats, TaskClient, TaskId, TaskInput, TaskReply, TaskRequest,
 };
 use crate::service::stego::{ExtractOptions, extract};
-use crate::web::tls::{Endpoint, LeftAddresses, TrustedRoots};
+use crate::web::tls::{Endpoint, Endpoints, TrustedRoots};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,11 +34,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 /// ```
 pub struct StegoClient {
     name: String,
-    servers: Vec<String>,
+    /// Keeps its order: [`TaskClient`] chooses the server for each request.
+    servers: Endpoints,
     connections: BTreeMap<String, ServerConnection>,
-    left: LeftAddresses,
     token: Option<String>,
-    roots: Option<TrustedRoots>,
     /// Chosen at random for the first task, unless it was given.
     key: Option<OwnerKey>,
     /// The server that answered last.
@@ -91,11 +90,9 @@ impl StegoClient {
     pub fn new<A: Into<String>>(name: impl Into<String>, servers: impl IntoIterator<Item = A>) -> Self {
         StegoClient {
             name: name.into(),
-            servers: servers.into_iter().map(Into::into).collect(),
+            servers: Endpoints::new(servers),
             connections: BTreeMap::new(),
-            left: LeftAddresses::default(),
             token: None,
-            roots: None,
             key: None,
             first: 0,
             task_timeout: Duration::from_secs(30),
@@ -123,7 +120,7 @@ impl StegoClient {
     /// that the server advertises. See [`Node::has_tls`](crate::Node::has_tls).
     #[must_use]
     pub fn trust(mut self, roots: TrustedRoots) -> Self {
-        self.roots = Some(roots);
+        self.servers.trust(roots);
         self
     }
 
@@ -157,13 +154,13 @@ impl StegoClient {
             return Ok(answer);
         }
         // Servers name each other without a scheme, and a client that was given `https://` must never send plain bytes.
-        let is_tls = self.servers.iter().any(|server| Endpoint::new(server, None).is_tls());
-        let endpoint = Endpoint::new(server, self.roots.as_ref()).requiring_tls(is_tls);
-        let mut new = match ServerConnection::open(&endpoint, &self.left, self.token.as_deref(), greeting)? {
+        let is_tls = self.servers.addresses().iter().any(|server| Endpoint::new(server, None).is_tls());
+        let endpoint = self.servers.endpoint(server).requiring_tls(is_tls);
+        let mut new = match ServerConnection::open(&endpoint, &self.servers, self.token.as_deref(), greeting)? {
             Ok(new) => new,
             Err(why) => return Ok(TaskReply::Refused(why)),
         };
-        let answer = new.exchange(request, timeout).inspect_err(|_| _ = new.leave(&mut self.left))?;
+        let answer = new.exchange(request, timeout).inspect_err(|_| _ = new.leave(&mut self.servers))?;
         self.connections.insert(server.to_string(), new);
         Ok(answer)
     }
@@ -183,7 +180,7 @@ impl StegoClient {
         let (begun, payload, format) = (Instant::now(), work.payload.clone(), work.format);
         let task = TaskId { client: self.name.clone(), request };
         let key = self.own_key().map_err(|error| TaskError::Failed(error.to_string()))?;
-        let mut errand = TaskClient::new(task, key, work, self.servers.clone(), self.first, self.pace);
+        let mut errand = TaskClient::new(task, key, work, self.servers.addresses().to_vec(), self.first, self.pace);
         let (mut step, mut result, mut wrong) = (errand.begin(), Bytes::new(), 0);
         let mut distrusted = BTreeSet::new();
         loop {
@@ -195,7 +192,7 @@ impl StegoClient {
                     Ok(answer) => ClientEvent::Answer(answer),
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                         distrusted.insert(server.clone());
-                        if distrusted.len() >= self.servers.len() {
+                        if distrusted.len() >= self.servers.addresses().len() {
                             return Err(TaskError::Failed(format!("{server}: {error}")));
                         }
                         ClientEvent::Broken
@@ -204,7 +201,7 @@ impl StegoClient {
                 },
                 ClientAction::Wait(time) => {
                     // A server that is cut off knows no leader, but another one behind its name may.
-                    self.connections.retain(|_, connection| !connection.leave(&mut self.left));
+                    self.connections.retain(|_, connection| !connection.leave(&mut self.servers));
                     // The client must poll: servers do not announce a new leader.
                     std::thread::sleep(Timeout::new(time, until).left(0).unwrap_or_default());
                     ClientEvent::Waited
@@ -241,7 +238,7 @@ impl StegoClient {
 
     /// Requests the statistics of each server.
     pub fn stats(&mut self) -> Vec<(String, io::Result<StegoStats>)> {
-        let servers = self.servers.clone();
+        let servers = self.servers.addresses().to_vec();
         let ask = |server: String| {
             let stats = match self.exchange(&server, &TaskRequest::Stats, None) {
                 Ok(TaskReply::Stats(stats)) => Ok(*stats),

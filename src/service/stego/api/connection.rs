@@ -3,7 +3,7 @@
 use crate::base::time::{CENTURY, Time};
 use crate::service::stego::service::frame::{HEAD_BYTES, LIMIT_BYTES_MAX, head};
 use crate::service::stego::service::{RemoteClock, TaskRejection, TaskReply, TaskRequest, binary};
-use crate::web::tls::{BlockingStream, Endpoint, LeftAddresses};
+use crate::web::tls::{BlockingStream, Endpoint, Endpoints};
 use bytes::Bytes;
 use std::io::{self};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -58,11 +58,11 @@ impl ServerConnection {
     /// `InvalidData` is a refusal by TLS.
     pub(super) fn open(
         server: &Endpoint,
-        left: &LeftAddresses,
+        endpoints: &Endpoints,
         token: Option<&str>,
         timeout: Timeout,
     ) -> io::Result<Result<ServerConnection, TaskRejection>> {
-        let addresses = left.order(server.address().to_socket_addrs()?);
+        let addresses = endpoints.order_ips(server.address().to_socket_addrs()?);
         let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("cannot resolve {}", server.address()));
         let (last, others) = addresses.split_last().ok_or_else(unknown)?;
         // A paused server accepts connections, and must leave time for the other addresses of its name.
@@ -74,8 +74,8 @@ impl ServerConnection {
     }
 
     /// Lets the next connection try another address of the name. Returns `false` if there is none.
-    pub(super) fn leave(&self, left: &mut LeftAddresses) -> bool {
-        self.choice.inspect(|address| left.add(*address)).is_some()
+    pub(super) fn leave(&self, endpoints: &mut Endpoints) -> bool {
+        self.choice.inspect(|address| endpoints.demote_ip(*address)).is_some()
     }
 
     fn open_at(

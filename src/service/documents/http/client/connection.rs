@@ -8,7 +8,7 @@ use super::HttpResponse;
 use super::dialler::Dialler;
 use super::flow::Flow;
 use crate::web::server::auth::BearerToken;
-use crate::web::tls::{Endpoint, HandshakeError, TrustedRoots};
+use crate::web::tls::{Endpoint, Endpoints, HandshakeError};
 use axum::body::Body;
 use axum::http::request::Builder;
 use axum::http::{HeaderMap, Request, header};
@@ -76,8 +76,7 @@ pub(super) struct Patience<'a> {
 pub(super) struct Choice<'a> {
     /// The time in which a node must answer a question about itself.
     pub(super) sign_of_life: Duration,
-    pub(super) addresses: &'a [String],
-    pub(super) roots: Option<&'a TrustedRoots>,
+    pub(super) endpoints: &'a Endpoints,
     pub(super) token: Option<&'a BearerToken>,
 }
 
@@ -249,7 +248,7 @@ impl Line {
             return false;
         }
         let mut answers = JoinSet::new();
-        for endpoint in choice.addresses.iter().map(|address| Endpoint::new(address, choice.roots)) {
+        for endpoint in choice.endpoints.iter() {
             let (own, token) = (self.peer, choice.token.cloned());
             answers.spawn(async move {
                 let (others, mut answers) = (lookup_host(endpoint.address().to_owned()).await.ok()?, JoinSet::new());

@@ -1,6 +1,6 @@
 //! Chooses among the IP addresses of a name. Each may be another node.
 
-use crate::web::tls::LeftAddresses;
+use crate::web::tls::{Endpoint, Endpoints, TrustedRoots};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,10 +11,9 @@ use tokio::time::timeout;
 /// An address has so long to answer before the next one is dialled too (RFC 8305).
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Remembers which addresses have failed.
-#[derive(Default)]
+/// Connects to the first of the client's servers.
 pub(super) struct Dialler {
-    left: LeftAddresses,
+    endpoints: Endpoints,
     /// The address of the last connection.
     current: Option<SocketAddr>,
     /// The largest number of addresses that a name has had.
@@ -22,9 +21,35 @@ pub(super) struct Dialler {
 }
 
 impl Dialler {
+    pub(super) fn new(endpoints: Endpoints) -> Self {
+        Dialler { endpoints, current: None, most_addresses: 0 }
+    }
+
+    pub(super) fn endpoints(&self) -> &Endpoints {
+        &self.endpoints
+    }
+
+    pub(super) fn trust(&mut self, roots: TrustedRoots) {
+        self.endpoints.trust(roots);
+    }
+
+    /// Returns the address in use, or to be tried next, as the user has written it.
+    pub(super) fn address(&self) -> &str {
+        self.endpoints.addresses().first().map_or("", String::as_str)
+    }
+
+    pub(super) fn endpoint(&self) -> Endpoint {
+        self.endpoints.endpoint(self.address())
+    }
+
+    /// Returns the number of addresses that the user has given.
+    pub(super) fn names(&self) -> usize {
+        self.endpoints.addresses().len()
+    }
+
     /// Returns the addresses of `name`, the most promising first. The caller limits the time.
     pub(super) async fn resolve(&mut self, name: &str) -> io::Result<Vec<SocketAddr>> {
-        let addresses = self.left.order(lookup_host(name).await?);
+        let addresses = self.endpoints.order_ips(lookup_host(name).await?);
         self.most_addresses = self.most_addresses.max(addresses.len());
         Ok(addresses)
     }
@@ -48,13 +73,16 @@ impl Dialler {
         }
     }
 
-    /// Returns the number of attempts that reach each node behind so many names.
-    pub(super) fn round(&self, names: usize) -> usize {
-        names * self.most_addresses.max(1)
+    /// Returns the number of attempts that reach each node behind all names.
+    pub(super) fn round(&self) -> usize {
+        self.names() * self.most_addresses.max(1)
     }
 
-    /// Puts the address of the last connection behind the others.
+    /// Puts the current name, and the IP address of the last connection, behind the others.
     pub(super) fn leave(&mut self) {
-        self.current.take().into_iter().for_each(|address| self.left.add(address));
+        self.endpoints.demote(&self.endpoint());
+        if let Some(address) = self.current.take() {
+            self.endpoints.demote_ip(address);
+        }
     }
 }

@@ -173,7 +173,7 @@ impl ServerEvents<'_> {
 
     /// Opens the watch on the current node. The outer error is final. After an inner error, a retry may succeed.
     fn connect(&mut self, left: Duration) -> Result<Result<(), Problem>, Problem> {
-        let endpoint = self.client.endpoint();
+        let endpoint = self.client.dialler.endpoint();
         let mut headers = HeaderMap::new();
         let mut put = |name: header::HeaderName, value: String| {
             if let Ok(value) = HeaderValue::from_str(&value) {
@@ -197,11 +197,10 @@ impl ServerEvents<'_> {
             let mut connection = HttpConnection::open(&mut self.client.dialler, &endpoint, left).await?;
             let choice = Choice {
                 sign_of_life: sign_of_life(left),
-                addresses: &self.client.addresses,
-                roots: self.client.roots.as_ref(),
+                endpoints: self.client.dialler.endpoints(),
                 token: self.client.token.as_ref(),
             };
-            let has_choice = self.client.dialler.round(self.client.addresses.len()) > 1;
+            let has_choice = self.client.dialler.round() > 1;
             let patience = Patience { silence: left.min(SILENCE_MAX), choice: has_choice.then_some(choice) };
             let response = connection.begin("GET", &target, headers, Bytes::new(), patience).await?;
             let kind = response.headers().get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
@@ -217,7 +216,7 @@ impl ServerEvents<'_> {
                 return Ok(Ok(()));
             }
             Ok(Err(reply)) => match judged(&request, reply, &endpoint) {
-                HttpAttempt::Foreign(problem) if self.client.addresses.len() == 1 => return Err(problem),
+                HttpAttempt::Foreign(problem) if self.client.dialler.names() == 1 => return Err(problem),
                 // The token is from another store, such as the one before a restore. If the client waited until this
                 // store has reached it, the caller would miss all differences.
                 HttpAttempt::Refused(problem) if problem.code == "token" && self.token.is_some() => {

@@ -44,7 +44,7 @@ use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
 use crate::service::documents::json;
 use crate::web::server::auth::BearerToken;
 use crate::web::server::limits::BODY_BYTES_MAX;
-use crate::web::tls::{Endpoint, HandshakeError, TrustedRoots};
+use crate::web::tls::{Endpoint, Endpoints, HandshakeError, TrustedRoots};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
 use connection::{Choice, ConnectionError, HttpConnection, Patience};
@@ -68,11 +68,7 @@ const TLS: &str = "tls";
 
 /// A blocking client that makes one call at a time. Create one client per thread.
 pub struct HttpClient {
-    addresses: Vec<String>,
-    /// The address in use, or to be tried next.
-    at: usize,
     token: Option<BearerToken>,
-    roots: Option<TrustedRoots>,
     timeout: Duration,
     /// With `true`, an earlier call may have sent this key.
     key: Option<(IdempotencyKey, bool)>,
@@ -206,17 +202,14 @@ impl HttpClient {
     pub fn new<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
         HttpClient {
-            addresses: addresses.into_iter().map(Into::into).collect(),
-            at: 0,
             token: None,
-            roots: None,
             timeout: TIMEOUT,
             key: None,
             numbered: NumberedKeys::new(new_key() as u64),
             names_own_keys: true,
             runtime: runtime.expect("a process has a few descriptors left"),
             connection: None,
-            dialler: Dialler::default(),
+            dialler: Dialler::new(Endpoints::new(addresses)),
         }
     }
 
@@ -237,7 +230,7 @@ impl HttpClient {
     /// ```
     #[must_use]
     pub fn trust(mut self, roots: TrustedRoots) -> Self {
-        self.roots = Some(roots);
+        self.dialler.trust(roots);
         // An open connection was not checked against these authorities.
         self.connection = None;
         self
@@ -275,11 +268,7 @@ impl HttpClient {
 
     /// The address in use, or to be tried next.
     pub fn address(&self) -> &str {
-        self.addresses.get(self.at).map_or("", String::as_str)
-    }
-
-    fn endpoint(&self) -> Endpoint {
-        Endpoint::new(self.address(), self.roots.as_ref())
+        self.dialler.address()
     }
 
     /// Sends a request and blocks until the response arrives. Retries until the timeout when that is safe.
@@ -350,7 +339,7 @@ impl HttpClient {
                     _ => problem,
                 });
             }
-            if tried.is_multiple_of(self.addresses.len()) {
+            if tried.is_multiple_of(self.dialler.names()) {
                 std::thread::sleep(PAUSE); // all nodes were tried: wait for an election or a restart
             }
         }
@@ -358,13 +347,12 @@ impl HttpClient {
 
     /// Returns the number of attempts that reach each node.
     pub(crate) fn round(&self) -> usize {
-        self.dialler.round(self.addresses.len())
+        self.dialler.round()
     }
 
     pub(crate) fn leave_node(&mut self) {
         self.connection = None;
         self.dialler.leave();
-        self.at = (self.at + 1) % self.addresses.len().max(1);
     }
 
     /// Returns whether `refusal` also holds for the earlier attempts with `key`. Only the log knows these attempts, so a
@@ -394,10 +382,10 @@ impl HttpClient {
         may_leave: bool,
         sendable: impl Fn() -> Duration,
     ) -> HttpAttempt {
-        if self.addresses.is_empty() {
+        if self.dialler.names() == 0 {
             return HttpAttempt::Refused(nobody("no address is known", "name one"));
         }
-        let endpoint = self.endpoint();
+        let endpoint = self.dialler.endpoint();
         let mut headers = HeaderMap::new();
         let mut put = |name: header::HeaderName, value: &str| {
             if let Ok(value) = HeaderValue::from_str(value) {
@@ -440,11 +428,10 @@ impl HttpClient {
             let target = format!("{}{}{separator}within={within}ms", request.path, request.query);
             let choice = Choice {
                 sign_of_life: sign_of_life(left),
-                addresses: &self.addresses,
-                roots: self.roots.as_ref(),
+                endpoints: self.dialler.endpoints(),
                 token: self.token.as_ref(),
             };
-            let has_choice = may_leave && self.dialler.round(self.addresses.len()) > 1;
+            let has_choice = may_leave && self.dialler.round() > 1;
             let patience = Patience { silence: left + GRACE, choice: has_choice.then_some(choice) };
             let reply = connection.ask(request.method, &target, headers, request.body.clone(), patience).await?;
             Ok((connection, reply))
@@ -560,7 +547,7 @@ pub fn new_key() -> IdempotencyKey {
 
 impl std::fmt::Debug for HttpClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Client({})", self.addresses.join(", "))
+        write!(f, "Client({})", self.dialler.endpoints().addresses().join(", "))
     }
 }
 

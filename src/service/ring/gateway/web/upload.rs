@@ -8,10 +8,9 @@ use super::super::state::GatewayState;
 use super::files::{expected, stat, tag};
 use super::problem::{GatewayProblem, HttpResult};
 use crate::service::ring::catalog::Labels;
-use crate::service::ring::client_rules::{broken, frame_head};
+use crate::service::ring::client_rules::{broken, frame_head, push_request};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{PushReceipt, accepted};
-use crate::service::ring::text::json::{LabelledPush, labels_line};
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, ExpectedVersion, RingRequest as Line, SIZE_MAX};
 use axum::body::{Body, HttpBody};
@@ -40,10 +39,7 @@ async fn store(shared: &Arc<GatewayState>, name: FileName, (headers, body): (&He
     let labels = kept_headers(headers)?;
     let Prepared { expected, size, early, is_new, may_be_empty, mut link } =
         prepare(shared, &name, headers, body).await?;
-    let (line, end) = match labels == Labels::default() {
-        true => (Line::push(name.clone(), size, expected), String::new()),
-        false => (Line::PushLabelled(LabelledPush::of_file(name.clone(), size, expected)), labels_line(&labels)),
-    };
+    let (line, end) = push_request(name.clone(), size, expected, &labels);
     let pushed = push(&mut link, (&line, &end), (early, body), may_be_empty, &shared.limits).await?;
     let PushReceipt { size, root, version, copies, durability, .. } = pushed;
     let told = json!({
