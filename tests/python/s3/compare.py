@@ -2,7 +2,7 @@
 
 Usage: compare.py PROGRAM [SEED [REQUESTS]]     minio must be on the PATH
 
-src/ring_gateway/s3/mod.rs lists the differences that the requests avoid, and the one that is accepted.
+src/service/ring/gateway/s3/mod.rs lists the differences that the requests avoid, and the one that is accepted.
 """
 
 import collections

@@ -2,8 +2,7 @@
 
 use super::problem::Problem;
 use super::replies::{self, ReceiptBody, answer};
-use super::request::{HttpRequest, read_key};
-use super::rights::Caller;
+use super::request::{Caller, HttpRequest, read_key};
 use super::state::AppState;
 use super::worker;
 use crate::base::access_key::{Need, Right};

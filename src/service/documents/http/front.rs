@@ -4,9 +4,9 @@ use super::backend::StoreBackend;
 use super::body::{self, Budgets};
 use super::feed::Feeds;
 use super::problem::Problem;
-use super::rights::Caller;
+use super::request::Caller;
 use super::state::{AppState, HttpOptions, WorkTurns};
-use super::{lookup, openapi, watch_token};
+use super::{openapi, routes, watch_token};
 use crate::web::server::auth::{self, AccessError};
 use crate::web::server::exchange::ExchangeRules;
 use crate::web::server::listener::{self, Client, Front, PortRules};
@@ -88,7 +88,7 @@ struct RestFront {
 
 impl Front for RestFront {
     async fn serve(self: Arc<Self>, socket: Socket, client: Client) -> io::Result<()> {
-        let rules = ExchangeRules::new(&self.state.options.limits, lookup::after_close);
+        let rules = ExchangeRules::new(&self.state.options.limits, routes::after_close);
         exchange::serve(socket, &client, rules, |request| self.dispatch(&client, request)).await
     }
 }
@@ -135,7 +135,7 @@ impl RestFront {
             Ok(_) if is_preflight => origins::preflight(request.headers()),
             Ok(caller) => {
                 let key = caller.key().cloned().zip(self.state.options.keys.clone());
-                let response = lookup::answer(&self.state, caller, client, request).await;
+                let response = routes::answer(&self.state, caller, client, request).await;
                 let Some((key, checker)) = key else { return response };
                 let key_ends = move || {
                     let (key, checker) = (key.clone(), checker.clone());

@@ -3,13 +3,13 @@
 //! | file | what |
 //! |---|---|
 //! | `front` | starts the server; rate limits and access rules |
-//! | `lookup` `openapi` `routes` | the route of a request; the description, with `schemas.json`; the table of routes |
+//! | `openapi` `routes` | the API's description, with `schemas.json`; the table of routes, and the checks before a handler |
 //! | `collections` `single` `queries` `batch` `cluster` `watch` | the route handlers |
-//! | `feed` `watch_token` `watch_events` | one query for all watches of a collection; tokens that open only watches; changes as text |
+//! | `watch_token` | tokens that open only watches |
 //! | [`client`] | the client, for Rust programs and the command line |
-//! | `state` `replies` `request` | what the handlers share; JSON responses; request parsing |
-//! | `body` `worker` | large bodies: their limits, their total memory, and the threads that parse them |
-//! | `patterns` | requests with regular expressions take turns to compile, off the server thread |
+//! | `state` `feed` | what the handlers share; one query for all watches of a collection |
+//! | `replies` `request` | JSON responses; request parsing and the sender's rights |
+//! | `body` `worker` | the limits and the total memory of bodies; the threads for large bodies and regular expressions |
 //! | `problem` `backend` | errors as JSON; the interface to the node |
 //!
 //! **Guarantee.** A response with a receipt means that the write is synced on a majority of the nodes.
@@ -35,21 +35,17 @@ mod cluster;
 mod collections;
 mod feed;
 mod front;
-mod lookup;
 mod openapi;
-mod patterns;
 mod problem;
 mod queries;
 mod replies;
 mod request;
-mod rights;
 mod routes;
 mod single;
 mod state;
 #[cfg(test)]
 mod tests;
 mod watch;
-mod watch_events;
 mod watch_token;
 mod worker;
 

@@ -1,18 +1,21 @@
-//! One table of routes: requests are looked up in it, and the description is made from it.
+//! The table of routes, and the way of a request from its path to its handler. The OpenAPI description is generated
+//! from the same table.
 
-use super::problem::Problem;
-use super::request::{HttpRequest, PathParams};
-use super::rights::{Caller, Rule};
+use super::problem::{BUSY, Problem};
+use super::request::{Caller, HttpRequest, PathParams, Rule};
 use super::state::AppState;
-use super::{batch, body, cluster, collections, patterns, queries, single, watch, worker};
+use super::{batch, body, cluster, collections, queries, single, watch, worker};
 use crate::base::access_key::Right;
 use crate::service::documents::DocumentError;
 use crate::service::documents::query::may_have_patterns;
+use crate::web::server::exchange::AfterClose;
 use crate::web::server::listener::Client;
 use crate::web::server::meaning;
+use crate::web::server::meter::Load;
 use crate::web::server::turns::Owner;
 use axum::extract::{Query, Request};
-use axum::response::Response;
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -21,9 +24,11 @@ use std::time::{Duration, Instant};
 
 /// Stands for the schema of a request without a body, and of an answer that is a stream.
 pub(super) const NOTHING: &str = "None";
+const HINT: &str = "GET /v1/openapi.json describes all routes";
 
 /// The future that a route handler returns.
-pub(super) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
+
 type RouteHandler = fn(Arc<AppState>, HttpRequest) -> ResponseFuture;
 
 /// A route.
@@ -152,8 +157,77 @@ pub(super) const ROUTES: &[HttpRoute] = routes! {
         WatchTokenOptions r#"{"collection":"people","expire_after_ms":3600000}"# => WatchToken, watch::create_token;
 };
 
+/// Answers a request of a client that is admitted.
+pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, client: &Client, request: Request) -> Response {
+    let (method, path) = (request.method(), request.uri().path());
+    let Some(route) = find_route(method, path) else { return refusal(method, path) };
+    let answered = match path_params(route, path) {
+        Ok(params) => check_and_handle(front, route, params, caller, client, request).await,
+        Err(problem) => Err(problem),
+    };
+    if answered.as_ref().is_err_and(|problem| problem.code == BUSY) {
+        front.options.meter.record(Load::Refused);
+    }
+    answered.into_response()
+}
+
+/// Tells reads from writes. The method does not, because queries use `POST`.
+pub(super) fn after_close(request: &Request) -> AfterClose {
+    let is_query = || find_route(request.method(), request.uri().path()).is_some_and(|route| !route.changes());
+    if request.method() == Method::POST && is_query() { AfterClose::AnswerSoon } else { AfterClose::by_method(request) }
+}
+
+/// Returns the route for a request. `HEAD` takes the route of `GET`.
+fn find_route(method: &Method, path: &str) -> Option<&'static HttpRoute> {
+    let method = if method == Method::HEAD { "GET" } else { method.as_str() };
+    let has_method = |route: &HttpRoute| route.method.bytes().map(|it| it.to_ascii_uppercase()).eq(method.bytes());
+    ROUTES.iter().find(|route| has_method(route) && fits(route.path, path))
+}
+
+/// Returns the response to a request without a route.
+fn refusal(method: &Method, path: &str) -> Response {
+    let methods = ROUTES.iter().filter(|route| fits(route.path, path)).map(|route| route.method.to_uppercase());
+    let allowed = Vec::from_iter(methods).join(",").replace("GET", "GET,HEAD");
+    let Some(allowed) = HeaderValue::try_from(allowed).ok().filter(|allowed| !allowed.is_empty()) else {
+        let why = format!("nothing is at {method} {path}");
+        return Problem::new(StatusCode::NOT_FOUND, "route", why, HINT).into_response();
+    };
+    let why = format!("{path} does not take {method}");
+    let mut response = Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", why, HINT).into_response();
+    response.headers_mut().insert(header::ALLOW, allowed);
+    response
+}
+
+/// Decodes the parameters in a path of `route`.
+fn path_params(route: &HttpRoute, path: &str) -> Result<PathParams, Problem> {
+    let segments = route.path.split('/').zip(path.split('/'));
+    let named = segments.filter_map(|(pattern, text)| Some((pattern.strip_prefix('{')?.strip_suffix('}')?, text)));
+    let decode = |(name, text): (&'static str, &str)| match percent_encoding::percent_decode_str(text).decode_utf8() {
+        Ok(value) => Ok((name, value.into_owned())),
+        Err(_) => Err(Problem::bad("path", format!("the {name} in the path is not UTF-8"))),
+    };
+    named.map(decode).collect()
+}
+
+/// Returns whether `path` has the form `pattern`. A parameter stands for one segment; only the last one cannot be empty.
+fn fits(pattern: &str, path: &str) -> bool {
+    let (mut pattern, mut path) = (pattern.as_bytes(), path.as_bytes());
+    loop {
+        let same = pattern.iter().zip(path).take_while(|(one, other)| one == other && **one != b'{').count();
+        (pattern, path) = (&pattern[same..], &path[same..]);
+        if pattern.first() != Some(&b'{') || path.is_empty() {
+            return pattern.is_empty() && path.is_empty();
+        }
+        (pattern, path) = (after_segment(pattern), after_segment(path));
+    }
+}
+
+fn after_segment(text: &[u8]) -> &[u8] {
+    &text[text.iter().position(|byte| *byte == b'/').unwrap_or(text.len())..]
+}
+
 /// Checks a request against its route, and calls the handler.
-pub(super) async fn answered(
+async fn check_and_handle(
     front: &Arc<AppState>,
     route: &'static HttpRoute,
     params: PathParams,
@@ -235,11 +309,59 @@ async fn handle(front: Arc<AppState>, route: &'static HttpRoute, asked: HttpRequ
         asked.refuse_conditions()?;
     }
     if may_have_patterns(&asked.body) {
-        return patterns::in_turn(asked.timeout()?, async { (route.does)(front, asked).await }).await;
+        return worker::in_turn(asked.timeout()?, async { (route.does)(front, asked).await }).await;
     }
     (route.does)(front, asked).await
 }
 
 fn takes(route: &HttpRoute, name: &str) -> bool {
     route.kind.query().contains(&name) || route.query.contains(&name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::routing::{MethodFilter, on};
+    use hyper::service::Service;
+    use hyper_util::service::TowerToHyperService;
+
+    /// Clients rely on the answers of this library's router, also for odd paths.
+    #[test]
+    fn odd_requests_are_routed_as_axum_routes_them() {
+        let router = ROUTES.iter().fold(axum::Router::new(), |router, route| {
+            let method = Method::from_bytes(route.method.to_uppercase().as_bytes()).unwrap();
+            let answer = move |path: axum::extract::Path<Vec<(String, String)>>| async move {
+                [("found", format!("{} {:?}", route.name, path.0).escape_default().to_string())]
+            };
+            router.route(route.path, on(MethodFilter::try_from(method).unwrap(), answer))
+        });
+        let (router, runtime) =
+            (TowerToHyperService::new(router), tokio::runtime::Builder::new_current_thread().build());
+        let (runtime, mut rng) = (runtime.unwrap(), fastrand::Rng::with_seed(1));
+        let odd = ["", "a", "find", "documents", "a%2Fb", "100%", "%zz%4", "%FF", "%C3%a9+", "{id}", "..", "a/", "/"];
+        let mut statuses = std::collections::BTreeSet::new();
+        for _ in 0..10_000 {
+            let segments = rng.choice(ROUTES).unwrap().path.split('/').skip(1);
+            let segments = segments.map(|it| match it.starts_with('{') || rng.u8(..8) == 0 {
+                true => rng.choice(odd).unwrap(),
+                false => it,
+            });
+            let path = format!("/{}", Vec::from_iter(segments).join("/"));
+            let method: Method =
+                rng.choice(["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "get"]).unwrap().parse().unwrap();
+            let request = axum::http::Request::builder().method(&method).uri(&path).body(axum::body::Body::empty());
+            let theirs = runtime.block_on(router.call(request.unwrap())).unwrap();
+            let ours = match find_route(&method, &path).map(|route| (route.name, path_params(route, &path))) {
+                Some((name, Ok(all))) => {
+                    [("found", format!("{name} {all:?}").escape_default().to_string())].into_response()
+                }
+                Some((_, Err(problem))) => problem.into_response(),
+                None => refusal(&method, &path),
+            };
+            let seen = |it: &Response| (it.status(), ["found", "allow"].map(|name| it.headers().get(name).cloned()));
+            assert_eq!(seen(&ours), seen(&theirs), "{method} {path}");
+            statuses.insert(ours.status().as_u16());
+        }
+        assert_eq!(Vec::from_iter(statuses), [200, 400, 404, 405]);
+    }
 }

@@ -17,17 +17,15 @@
 //! `/v1/watch?state` lists the collections, reads them one after another, and reports the index of the list.
 //! The following changes may therefore repeat data that the state already contained.
 
-use super::feed::{FeedReader, Next, PAGE, QUIET};
+use super::feed::{FeedReader, Next, PAGE, QUIET, append_change, append_event, change_events, event};
 use super::problem::Problem;
 use super::replies::{answer, append_found, index_headers, strange};
 use super::request::HttpRequest;
 use super::state::AppState;
-use super::watch_events::{append_change, append_event, change_events, event};
-use super::{patterns, replies, watch_token, worker};
+use super::{replies, watch_token, worker};
 use crate::base::access_key::AccessKey;
 use crate::protocol::replicated_log::Consistency;
-use crate::service::documents::query::Filter;
-use crate::service::documents::query::may_have_patterns;
+use crate::service::documents::query::{Filter, may_have_patterns};
 use crate::service::documents::{
     DocumentChanges, Find, FoundDocument, QUERY_BYTES_MAX, QueryAnswer, StoreError, StoreQuery, WatchQuery,
 };
@@ -170,7 +168,7 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
     let parse = |text: &str| text.parse::<Filter>().map_err(|why| Problem::from(StoreError::from(why)));
     let filter = match asked.query.get("filter") {
         Some(text) if may_have_patterns(text.as_bytes()) => {
-            patterns::in_turn(asked.timeout()?, async { parse(text) }).await?
+            worker::in_turn(asked.timeout()?, async { parse(text) }).await?
         }
         Some(text) => parse(text)?,
         None => Filter::default(),

@@ -9,7 +9,7 @@
 use super::backend::StoreBackend;
 use super::client::segment;
 use super::problem::Problem;
-use super::rights::Caller;
+use super::request::Caller;
 use crate::base::access_key::{AccessKey, Need, Right};
 use crate::web::server::auth::{AccessError, BearerToken};
 use crate::web::server::keys::KeyChecker;

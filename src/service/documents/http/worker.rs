@@ -1,4 +1,4 @@
-//! Moves work on large bodies away from the server thread, which serves many connections.
+//! Moves expensive work away from the server thread, which serves many connections: large bodies, and regular expressions.
 //!
 //! A handler starts on the server thread, because changing threads costs more than a small request. The size of an
 //! answer is known only later, so a handler can move in the middle of its work.
@@ -9,12 +9,16 @@ use crate::service::documents::{
 };
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::task::Poll;
+use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 /// Maximum bytes of JSON that the server thread parses or writes for one request.
 pub(super) const INLINE_BYTES_MAX: usize = 64 << 10;
+/// One request of the process compiles at a time, so that patterns take at most one core, and the memory of one compiler.
+pub(super) static COMPILER: Semaphore = Semaphore::const_new(1);
 
 thread_local! {
     /// Set by [`move_if_large`], and taken by [`run`] at the end of the same poll.
@@ -74,4 +78,40 @@ pub(super) fn answer_bytes(answer: &QueryAnswer) -> usize {
 pub(super) fn result_bytes(result: &CommandResult) -> usize {
     let CommandResult::Written(writes) = result else { return 0 };
     writes.iter().flat_map(|write| &write.document).map(Document::len).sum()
+}
+
+/// Runs a handler on a worker thread, when it is its turn to compile. For use inside [`run`].
+pub(super) async fn in_turn<T>(
+    patience: Duration,
+    handler: impl Future<Output = Result<T, Problem>>,
+) -> Result<T, Problem> {
+    let waited = tokio::time::timeout(patience, COMPILER.acquire()).await;
+    let mut turn = Some(waited.map_err(|_| DocumentError::Overloaded("too many patterns wait to be compiled".into()))?);
+    move_if_large(usize::MAX).await;
+    let mut handler = pin!(handler);
+    poll_fn(|cx| {
+        // A handler parses its filters before it first waits, so the turn ends with the first poll.
+        let _turn = turn.take();
+        handler.as_mut().poll(cx)
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_compiles_on_a_worker_and_waits_for_the_store_without_its_turn() {
+        let (patience, server) = (Duration::from_secs(600), std::thread::current().id());
+        let inner = async move { in_turn(patience, async { Ok(std::thread::current().id()) }).await };
+        let compiled_on = run(async move {
+            in_turn(patience, async {
+                tokio::task::yield_now().await;
+                inner.await
+            })
+            .await
+        });
+        assert!(compiled_on.await.is_ok_and(|thread| thread != server));
+    }
 }

@@ -1,9 +1,7 @@
 //! Reads a file, and continues on another node if the current node fails.
 
-use super::long_downloads::LongDownload;
 use super::node_connection::NodeConnection;
-use super::node_request::ask;
-use super::nodes::Nodes;
+use super::nodes::{LongDownload, Nodes};
 use crate::service::ring::client_rules::{AGAIN_AFTER, ReadPosition, broken};
 use crate::service::ring::text::ClientError;
 use bytes::Bytes;
@@ -74,6 +72,6 @@ impl FailoverRead {
 }
 
 async fn request_rest(nodes: &Nodes, position: &mut ReadPosition) -> Result<NodeConnection, ClientError> {
-    let (lines, link) = ask(nodes, &position.request()).await.map_err(|error| position.explain(error))?;
+    let (lines, link) = nodes.ask(&position.request()).await.map_err(|error| position.explain(error))?;
     position.accept(&lines).map(|()| link)
 }

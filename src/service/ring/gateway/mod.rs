@@ -2,16 +2,14 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `server` `first_line` | the gateway as a front of `http/server`; detects each client's protocol |
+//! | `server` | starts the gateway on the shared HTTP server, and detects each client's protocol |
 //! | `options` `state` | settings and limits; what all connections share |
-//! | `nodes` | polls the states of the nodes, and decides in which order they are tried |
-//! | `names` `node_connection` `idle_connections` | the addresses of the nodes; a connection to one, with a liveness check; keeps connections |
-//! | `node_stream` | connects to a node, with or without TLS |
-//! | `node_request` | sends a request, and retries on another node if that is safe |
-//! | `failover_read` `long_downloads` | reads a file, and continues on another node after a failure; the files that are being read |
 //! | `proxy` | serves clients of the text protocol |
 //! | `web` `s3` | serves HTTP clients; serves S3 clients, on a port of their own |
-//! | `bodies` `headers` `range` | what these two share |
+//! | `bodies` `headers` `metrics` | what these two share |
+//! | `failover_read` | reads a file, and continues on another node after a failure |
+//! | `nodes` | polls the states of the nodes, chooses one for each request, and retries on another if that is safe |
+//! | `node_connection` `names` | a connection to a node, with a liveness check; the resolved host names of the nodes |
 //!
 //! **Guarantee.** A client reads exactly one version of a file, or its connection is reset. If a node dies during a
 //! download, another node continues at the same byte of the same version. An incomplete download never ends cleanly.
@@ -46,19 +44,13 @@
 
 mod bodies;
 mod failover_read;
-mod first_line;
 mod headers;
-mod idle_connections;
-mod long_downloads;
 mod metrics;
 mod names;
 mod node_connection;
-mod node_request;
-mod node_stream;
 mod nodes;
 mod options;
 mod proxy;
-mod range;
 #[cfg(feature = "s3")]
 pub mod s3;
 mod server;

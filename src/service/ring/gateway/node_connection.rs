@@ -1,7 +1,6 @@
-//! A connection to a node.
+//! A connection from the gateway to a node, with or without TLS.
 
 use super::names::Names;
-use super::node_stream::{self, NodeStream};
 use super::options::{GatewayLimits, NodeEncryption};
 use crate::service::ring::client_rules::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
 use crate::service::ring::text::client_replies::accepted;
@@ -9,13 +8,15 @@ use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
 use crate::web::BearerToken;
 use crate::web::server::socket::send;
+use crate::web::tls::Endpoint;
 use bytes::{Bytes, BytesMut};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -69,7 +70,7 @@ impl NodeConnection {
         encryption: &NodeEncryption,
         limits: &GatewayLimits,
     ) -> Result<NodeConnection, OpenError> {
-        let stream = match timeout(limits.connect_timeout, node_stream::connect(node, address, encryption)).await {
+        let stream = match timeout(limits.connect_timeout, connect(node, address, encryption)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(error.to_string().into()),
             Err(_) => return Err(format!("no connection within {:?}", limits.connect_timeout).into()),
@@ -183,5 +184,34 @@ impl NodeConnection {
     /// Returns the unconsumed bytes and the socket.
     pub(super) fn into_parts(self) -> (Bytes, NodeStream) {
         (self.read.freeze(), self.stream)
+    }
+}
+
+/// Bytes in both directions. Written bytes may stay in a buffer until a flush.
+pub(super) trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + Sync> Duplex for S {}
+
+pub(super) type NodeStream = Box<dyn Duplex>;
+
+/// Connects to `node`, which is `host:port`, at one of its IP addresses. The caller limits the time.
+pub(super) async fn connect(node: &str, address: SocketAddr, encryption: &NodeEncryption) -> io::Result<NodeStream> {
+    // The gateway also learns addresses from the nodes, so a check at its start cannot know them all.
+    if matches!(encryption, NodeEncryption::LoopbackOnly) && !address.ip().to_canonical().is_loopback() {
+        return Err(io::Error::other(
+            "it is on another machine, and the token and the files would cross the network unencrypted: start the \
+             gateway with --tls-ca, or with --plain-http",
+        ));
+    }
+    let stream = TcpStream::connect(address).await?;
+    let _ = stream.set_nodelay(true); // a failure only adds latency
+    // Closing sends a reset, so that a paused node drops the request that waits for it.
+    socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
+    match encryption {
+        NodeEncryption::LoopbackOnly | NodeEncryption::Plain => Ok(Box::new(stream)),
+        NodeEncryption::Tls(roots) => {
+            let endpoint = Endpoint::new(&format!("https://{node}"), roots.as_ref());
+            Ok(Box::new(endpoint.handshake(stream).await.map_err(io::Error::other)?))
+        }
     }
 }

@@ -1,25 +1,33 @@
-//! Tracks the nodes of the ring and their states.
+//! The gateway's view of the ring, and its way of sending a request to one of the nodes.
+//!
+//! A background task polls the netmap. A request goes to the first node in an order that depends on the nodes' states
+//! and on the file name. After a failure it goes to the next node, if repeating it is safe.
 
-use super::idle_connections::IdleConnections;
-use super::long_downloads::{LongDownload, LongDownloads};
 use super::names::Names;
 use super::node_connection::{NodeConnection, OpenError};
 use super::options::{GatewayLimits, NodeEncryption};
 use crate::runtime::transport::PeerAddr;
+use crate::service::ring::client_rules::{IDLE_MAX, broken};
 use crate::service::ring::name::FileName;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
+use crate::service::ring::part_layout::BLOCK_BYTES;
 use crate::service::ring::rendezvous::ranked;
 use crate::service::ring::text::json::JsonRequest;
+use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
 use crate::web::BearerToken;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::ThreadId;
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 const FOREIGN: &str = "it is not in this gateway's cluster. After a restore or a recovery, restart the gateway";
+/// Maximum number of idle connections to all nodes. One node takes 200 connections.
+const IDLE_CONNECTIONS_MAX: usize = 128;
 
 /// Clones share what is known about the nodes.
 #[derive(Clone)]
@@ -106,7 +114,7 @@ impl Nodes {
     }
 
     /// Waits until the netmap calls `node` silent. A kept connection gets no ping that would show a paused node.
-    pub(super) async fn falls_silent(&self, node: &str) {
+    async fn falls_silent(&self, node: &str) {
         if self.idle.is_none() {
             return std::future::pending().await;
         }
@@ -157,7 +165,7 @@ impl Nodes {
 
     /// As [`Nodes::order`], but the further readers of a file that is being downloaded go to any live node. A large file has
     /// parts on all nodes, and the one that its name selects would have to send every byte.
-    pub(super) fn order_for(&self, request: &RingRequest) -> Vec<String> {
+    fn order_for(&self, request: &RingRequest) -> Vec<String> {
         let is_read = matches!(request, RingRequest::Get { .. } | RingRequest::Json(JsonRequest::Read { .. }));
         self.order(request.name().filter(|name| !(is_read && self.downloads.contains(name))))
     }
@@ -317,6 +325,135 @@ impl Nodes {
 
     fn seen(&self) -> MutexGuard<'_, NodeStates> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tries the nodes in order until one answers. Returns the lines of its reply, and the connection for the bytes behind.
+    pub(super) async fn ask(&self, request: &RingRequest) -> Result<(Vec<String>, NodeConnection), ClientError> {
+        let (mut order, mut earlier) = (self.order_for(request), None);
+        loop {
+            let mut link = self.open(&mut order).await.map_err(|nobody| earlier.take().unwrap_or(nobody))?;
+            let error = match self.send_last(&mut link, request, format!("{request}\n").as_bytes()).await {
+                Ok(lines) => return Ok((lines, link)),
+                Err(error) => error,
+            };
+            if error.code() == Some(ErrorCode::NotFound) {
+                self.give_back(link);
+            }
+            if !request.is_repeatable() || !error.is_temporary() {
+                return Err(error);
+            }
+            earlier = Some(error);
+        }
+    }
+
+    /// Sends the `last` bytes of a request, and reads the lines of its reply.
+    pub(super) async fn send_last(
+        &self,
+        link: &mut NodeConnection,
+        request: &RingRequest,
+        last: &[u8],
+    ) -> Result<Vec<String>, ClientError> {
+        let node = link.node.clone();
+        let exchange = async {
+            link.say(last).await.map_err(|error| broken(request, false, &node, error))?;
+            link.reply(request, self.limits.answer_timeout).await
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = exchange => reply,
+            () = self.falls_silent(&node) => Err(broken(request, true, &node, "the other nodes do not hear it")),
+        };
+        if let Err(ClientError::Broken { .. }) = reply {
+            self.failed(&node);
+        }
+        reply
+    }
+
+    /// Like `ask`, for a request with a one-line reply.
+    pub(super) async fn ask_line(&self, request: &RingRequest) -> Result<String, ClientError> {
+        Ok(self.ask(request).await?.0.concat())
+    }
+}
+
+struct Idle {
+    link: NodeConnection,
+    /// The access key whose rights the connection has.
+    key: Option<BearerToken>,
+    /// On another thread, each reply would need a hand-over.
+    thread: ThreadId,
+    since: Instant,
+}
+
+/// The oldest comes first. The lock is never held during a request.
+#[derive(Default)]
+struct IdleConnections(Mutex<VecDeque<Idle>>);
+
+impl IdleConnections {
+    /// Keeps a connection whose last reply was read to its end.
+    fn add(&self, link: NodeConnection, key: Option<BearerToken>) {
+        let mut all = self.fresh();
+        if all.len() >= IDLE_CONNECTIONS_MAX {
+            all.pop_front();
+        }
+        all.push_back(Idle { link, key, thread: std::thread::current().id(), since: Instant::now() });
+    }
+
+    /// Returns the newest connection to `node` that has the rights of `key`.
+    fn take(&self, node: &str, key: Option<&BearerToken>) -> Option<NodeConnection> {
+        let thread = std::thread::current().id();
+        let fits = |it: &Idle| it.thread == thread && it.link.node == node && it.key.as_ref() == key;
+        let next = || {
+            let mut all = self.fresh();
+            all.iter().rposition(fits).and_then(|at| all.remove(at)).map(|it| it.link)
+        };
+        std::iter::from_fn(next).find_map(|mut link| link.is_quiet().then_some(link))
+    }
+
+    fn close_old(&self) {
+        drop(self.fresh());
+    }
+
+    fn fresh(&self) -> MutexGuard<'_, VecDeque<Idle>> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        while all.pop_front_if(|it| it.since.elapsed() > IDLE_MAX).is_some() {}
+        all
+    }
+}
+
+/// The number of running downloads of each file. Clones share the numbers.
+#[derive(Clone, Default)]
+struct LongDownloads(Arc<Mutex<BTreeMap<FileName, usize>>>);
+
+/// Counts as one download until it is dropped.
+pub(super) struct LongDownload {
+    all: LongDownloads,
+    name: FileName,
+}
+
+impl LongDownloads {
+    /// Returns `None` for at most one block: the node that the name selects may have the whole of such a file.
+    fn begin(&self, name: &FileName, bytes: u64) -> Option<LongDownload> {
+        (bytes > BLOCK_BYTES).then(|| {
+            *self.counts().entry(name.clone()).or_default() += 1;
+            LongDownload { all: self.clone(), name: name.clone() }
+        })
+    }
+
+    fn contains(&self, name: &FileName) -> bool {
+        self.counts().contains_key(name)
+    }
+
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<FileName, usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for LongDownload {
+    fn drop(&mut self) {
+        let mut counts = self.all.counts();
+        if let Some((name, count @ 2..)) = counts.remove_entry(&self.name) {
+            counts.insert(name, count - 1);
+        }
     }
 }
 

@@ -1,7 +1,6 @@
-//! Serves clients of the text protocol.
+//! Serves clients of the text protocol, by relaying their bytes to a node and back.
 
 use super::failover_read::FailoverRead;
-use super::first_line::{first_line, split_line};
 use super::node_connection::NodeConnection;
 use super::options::GatewayLimits;
 use super::state::GatewayState;
@@ -10,11 +9,14 @@ use crate::base::error::texts::{FILE_NOT_FOUND, GATEWAY_TOKEN_WRONG, OUTCOME_UNK
 use crate::service::ring::client_rules::{BLOCK_BYTES, ReadPosition};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::reply::{ErrorCode, RequestError, error, error_with_code};
-use crate::service::ring::text::{AfterError, ClientError, InvalidRequest, RingRequest, SIZE_MAX, parse};
+use crate::service::ring::text::{
+    AfterError, ClientError, HEADER_BYTES_MAX, InvalidRequest, RingRequest, SIZE_MAX, parse,
+};
 use crate::web::server::connections::AcceptedConnection;
 use crate::web::server::listener::Client;
 use crate::web::server::shared_socket::SharedSocket;
 use crate::web::server::socket::{Socket, linger, send};
+use crate::web::tls;
 use bytes::{Bytes, BytesMut};
 use socket2::SockRef;
 use std::future::pending;
@@ -286,4 +288,33 @@ async fn converse(
         ProxyEnd::Silent(why) if answered.load(Ordering::Relaxed) => ProxyEnd::Broken(why),
         end => end,
     }
+}
+
+/// Reads until `said` contains a complete line or the input ends.
+pub(super) async fn first_line(stream: &mut Socket, said: &mut BytesMut) -> io::Result<()> {
+    let mut looked = 0;
+    loop {
+        // A handshake has no line break to wait for.
+        if said.first() == Some(&tls::FIRST_BYTE) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "this port has no TLS"));
+        }
+        if said[looked..].contains(&b'\n') {
+            return Ok(());
+        }
+        looked = said.len();
+        if looked >= HEADER_BYTES_MAX {
+            let why = format!("the line is longer than {HEADER_BYTES_MAX} bytes");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        said.reserve(4 << 10);
+        if stream.read_buf(said).await? == 0 {
+            return Ok(());
+        }
+    }
+}
+
+/// Splits `said` after its first line break.
+fn split_line(said: &Bytes) -> (Bytes, Bytes) {
+    let end = said.iter().position(|byte| *byte == b'\n').map_or(said.len(), |end| end + 1);
+    (said.slice(..end), said.slice(end..))
 }

@@ -1,8 +1,8 @@
 //! Starts a gateway, and detects the protocol of each client.
 
-use super::first_line::first_line;
 use super::nodes::Nodes;
 use super::options::{GatewayOptions, TRANSFERS_MAX};
+use super::proxy::first_line;
 use super::state::GatewayState;
 use super::{proxy, web};
 use crate::web::server::handshake::http_refusal;

@@ -1,7 +1,6 @@
 //! The steganography service: its settings, the call that adds it to a node, and a client.
 
 mod client;
-mod connection;
 mod settings;
 
 pub use client::{StegoClient, TaskError, TaskImage, verify_payload};

@@ -1,14 +1,17 @@
-//! One connection: one request at a time.
+//! The client's connection to a node, which carries one request at a time.
 //!
-//! A timeout counts silence, so a transfer on a thin link may last longer. A frozen node accepts connections, and a
-//! slow query is silent too. Only a question on a second connection tells them apart. A node that is cut off from the
-//! majority is silent too. It knows no leader, while another node does.
+//! The timeout limits the time without progress, so a transfer on a slow link may last longer. A silent connection has
+//! three possible causes, which the client tells apart by probes on a second connection:
+//!
+//! | cause | sign | the client |
+//! |---|---|---|
+//! | the query is slow | the node answers the probe | waits |
+//! | the node's process is frozen | the kernel accepts the connection, but the probe gets no answer | fails over |
+//! | the node is cut off from the majority | it knows no leader, while another node does | fails over |
 
 use super::HttpResponse;
-use super::dialler::Dialler;
-use super::flow::Flow;
 use crate::web::server::auth::BearerToken;
-use crate::web::tls::{Endpoint, Endpoints, HandshakeError};
+use crate::web::tls::{Endpoint, Endpoints, HandshakeError, TrustedRoots};
 use axum::body::Body;
 use axum::http::request::Builder;
 use axum::http::{HeaderMap, Request, header};
@@ -18,11 +21,14 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -47,6 +53,8 @@ const UNSENT_BYTES_MAX: u32 = 128 << 10;
 const LOOK: Duration = Duration::from_millis(500);
 /// A request waits so long for an election, before the client asks who knows a leader.
 const ELECTION_TIME: Duration = Duration::from_secs(2);
+/// An address has so long to answer before the next one is dialled too (RFC 8305).
+const HEAD_START: Duration = Duration::from_millis(250);
 
 pub(super) struct HttpConnection {
     sender: SendRequest<Body>,
@@ -295,4 +303,148 @@ async fn knows_leader(endpoint: Endpoint, at: SocketAddr, token: Option<BearerTo
 /// Returns the time that a body adds to a timeout: one second for each whole MiB.
 pub(super) fn extra_time(bytes: usize) -> Duration {
     Duration::from_secs(bytes as u64 >> 20)
+}
+
+/// Connects to the first of the client's servers.
+pub(super) struct Dialler {
+    endpoints: Endpoints,
+    /// The address of the last connection.
+    current: Option<SocketAddr>,
+    /// The largest number of addresses that a name has had.
+    most_addresses: usize,
+}
+
+impl Dialler {
+    pub(super) fn new(endpoints: Endpoints) -> Self {
+        Dialler { endpoints, current: None, most_addresses: 0 }
+    }
+
+    pub(super) fn endpoints(&self) -> &Endpoints {
+        &self.endpoints
+    }
+
+    pub(super) fn trust(&mut self, roots: TrustedRoots) {
+        self.endpoints.trust(roots);
+    }
+
+    /// Returns the address in use, or to be tried next, as the user has written it.
+    pub(super) fn address(&self) -> &str {
+        self.endpoints.addresses().first().map_or("", String::as_str)
+    }
+
+    pub(super) fn endpoint(&self) -> Endpoint {
+        self.endpoints.endpoint(self.address())
+    }
+
+    /// Returns the number of addresses that the user has given.
+    pub(super) fn names(&self) -> usize {
+        self.endpoints.addresses().len()
+    }
+
+    /// Returns the addresses of `name`, the most promising first. The caller limits the time.
+    async fn resolve(&mut self, name: &str) -> io::Result<Vec<SocketAddr>> {
+        let addresses = self.endpoints.order_ips(lookup_host(name).await?);
+        self.most_addresses = self.most_addresses.max(addresses.len());
+        Ok(addresses)
+    }
+
+    /// Connects to the first address that answers. The caller limits the time.
+    async fn dial(&mut self, addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+        let (mut waiting, mut dials) = (addresses.into_iter(), JoinSet::new());
+        let mut failure = io::Error::other("the name has no address");
+        loop {
+            if let Some(address) = waiting.next() {
+                dials.spawn(TcpStream::connect(address));
+            }
+            let Ok(ended) = timeout(HEAD_START, dials.join_next()).await else { continue };
+            match ended.ok_or(failure)?.map_err(io::Error::other)? {
+                Ok(stream) => {
+                    self.current = stream.peer_addr().ok();
+                    return Ok(stream);
+                }
+                Err(error) => failure = error,
+            }
+        }
+    }
+
+    /// Returns the number of attempts that reach each node behind all names.
+    pub(super) fn round(&self) -> usize {
+        self.names() * self.most_addresses.max(1)
+    }
+
+    /// Puts the current name, and the IP address of the last connection, behind the others.
+    pub(super) fn leave(&mut self) {
+        self.endpoints.demote(&self.endpoint());
+        if let Some(address) = self.current.take() {
+            self.endpoints.demote_ip(address);
+        }
+    }
+}
+
+/// The bytes that a connection has sent and received. Clones share the count.
+#[derive(Clone, Default)]
+struct Flow(Arc<AtomicU64>);
+
+impl Flow {
+    fn bytes(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn through<S>(&self, stream: S) -> Counted<S> {
+        Counted { stream, flow: self.clone() }
+    }
+
+    fn add(&self, bytes: usize) {
+        self.0.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    fn add_written(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.add(bytes);
+        }
+        written
+    }
+}
+
+/// A stream that counts into a [`Flow`].
+struct Counted<S> {
+    stream: S,
+    flow: Flow,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = into.filled().len();
+        let polled = Pin::new(&mut self.stream).poll_read(cx, into);
+        self.flow.add(into.filled().len() - before);
+        polled
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.flow.add_written(written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
+        self.flow.add_written(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
 }

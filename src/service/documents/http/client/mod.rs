@@ -26,34 +26,29 @@
 //! The client follows no redirect.
 
 mod connection;
-mod dialler;
 mod events;
-mod flow;
-mod key_life;
 mod proof;
-mod typed;
-
-pub use events::{ServerEvent, ServerEvents};
-pub use typed::RemoteDocument;
 
 use super::problem::Problem;
 use super::{IDEMPOTENCY_KEY, RECEIPT, body};
 use crate::base::error::Effect;
-use crate::base::time::CENTURY;
-use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
-use crate::service::documents::json;
+use crate::base::time::{CENTURY, Time};
+use crate::protocol::replicated_log::{IdempotencyKey, KEYED_TIMEOUT_MAX, NumberedKeys};
+use crate::runtime::transport::TransportClock;
+use crate::service::documents::{IndexSpec, WriteReceipt, Written, json};
 use crate::web::server::auth::BearerToken;
 use crate::web::server::limits::BODY_BYTES_MAX;
 use crate::web::tls::{Endpoint, Endpoints, HandshakeError, TrustedRoots};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
-use connection::{Choice, ConnectionError, HttpConnection, Patience};
-use dialler::Dialler;
-use key_life::KeyLife;
-use proof::Proof;
-use serde_json::Value;
+use connection::{Choice, ConnectionError, Dialler, HttpConnection, Patience};
+use proof::{Proof, ReceiptBody};
+use serde::Deserialize;
+use serde_json::{Value, json};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::{Duration, Instant};
+
+pub use events::{ServerEvent, ServerEvents};
 
 /// Default timeout of a call, including retries.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -551,6 +546,227 @@ impl std::fmt::Debug for HttpClient {
     }
 }
 
+#[derive(Deserialize)]
+struct WriteReply {
+    receipt: ReceiptBody,
+    #[serde(default)]
+    changed: Value,
+}
+
+/// A document as a node returns it.
+#[derive(Deserialize, Clone, PartialEq, Debug)]
+pub struct RemoteDocument {
+    /// Its id.
+    pub id: String,
+    /// The log index of the document's last change.
+    pub revision: u64,
+    /// The document.
+    #[serde(deserialize_with = "crate::service::documents::json::value")]
+    pub document: Value,
+}
+
+fn parse_reply<T: for<'de> Deserialize<'de>>(reply: &HttpResponse) -> Result<T, Problem> {
+    serde_json::from_slice(&reply.body).map_err(|error| foreign(&error.to_string()))
+}
+
+fn parse_receipt<T: for<'de> Deserialize<'de>>(reply: &HttpResponse) -> Result<WriteReceipt<T>, Problem> {
+    let WriteReply { receipt: ReceiptBody { term, index, synced }, .. } = parse_reply(reply)?;
+    Ok(WriteReceipt { term, index, synced, value: parse_reply(reply)? })
+}
+
+fn parse_changed(reply: &HttpResponse) -> Result<WriteReceipt<bool>, Problem> {
+    let WriteReply { receipt: ReceiptBody { term, index, synced }, changed } = parse_reply(reply)?;
+    Ok(WriteReceipt { term, index, synced, value: changed == Value::Bool(true) })
+}
+
+fn collection_path(collection: &str, rest: &str) -> String {
+    format!("/v1/collections/{}{rest}", segment(collection))
+}
+
+fn document_path(collection: &str, id: &str) -> String {
+    collection_path(collection, &format!("/documents/{}", segment(id)))
+}
+
+/// If one of these methods fails, [`Problem::state`] says whether the request took effect.
+#[allow(clippy::missing_errors_doc, reason = "said once, above")]
+impl HttpClient {
+    /// Creates a collection. The receipt's value says whether the collection is new.
+    pub fn create_collection(&mut self, name: &str) -> Result<WriteReceipt<bool>, Problem> {
+        parse_changed(&self.call(HttpClientRequest::new("PUT", collection_path(name, "")))?)
+    }
+
+    /// Drops a collection and its documents. The receipt's value says whether the collection existed.
+    pub fn drop_collection(&mut self, name: &str) -> Result<WriteReceipt<bool>, Problem> {
+        parse_changed(&self.call(HttpClientRequest::new("DELETE", collection_path(name, "")))?)
+    }
+
+    /// Returns the statistics of all collections.
+    pub fn collections(&mut self) -> Result<Value, Problem> {
+        self.call(HttpClientRequest::new("GET", "/v1/collections"))?.value()
+    }
+
+    /// Creates an index. The receipt's value says whether the index is new.
+    pub fn create_index(&mut self, collection: &str, index: &IndexSpec) -> Result<WriteReceipt<bool>, Problem> {
+        let IndexSpec { name, fields, unique, sparse } = index;
+        let body = json!({ "fields": fields, "unique": unique, "sparse": sparse });
+        let path = collection_path(collection, &format!("/indexes/{}", segment(name)));
+        parse_changed(&self.call(HttpClientRequest::new("PUT", path).json(&body))?)
+    }
+
+    /// Inserts a document. A missing `_id` is generated.
+    pub fn insert(&mut self, collection: &str, document: &Value) -> Result<WriteReceipt<Written>, Problem> {
+        parse_receipt(
+            &self.call(HttpClientRequest::new("POST", collection_path(collection, "/documents")).json(document))?,
+        )
+    }
+
+    /// Replaces or inserts the document with this id. If `revision` is given, the document must have that revision.
+    pub fn put(
+        &mut self,
+        collection: &str,
+        id: &str,
+        document: &Value,
+        revision: Option<u64>,
+    ) -> Result<WriteReceipt<Written>, Problem> {
+        let request = HttpClientRequest::new("PUT", document_path(collection, id)).json(document);
+        parse_receipt(&self.call(at_revision(request, revision))?)
+    }
+
+    /// The document with this id, if there is one.
+    pub fn get(&mut self, collection: &str, id: &str) -> Result<Option<RemoteDocument>, Problem> {
+        match self.call(HttpClientRequest::new("GET", document_path(collection, id))) {
+            Ok(reply) => parse_reply(&reply).map(Some),
+            Err(problem) if problem.code == "no_document" => Ok(None),
+            Err(problem) => Err(problem),
+        }
+    }
+
+    /// Changes a document, at `revision` if one is given.
+    pub fn patch(
+        &mut self,
+        collection: &str,
+        id: &str,
+        patch: &Value,
+        revision: Option<u64>,
+    ) -> Result<WriteReceipt<Written>, Problem> {
+        let request = HttpClientRequest::new("PATCH", document_path(collection, id)).json(patch);
+        parse_receipt(&self.call(at_revision(request, revision))?)
+    }
+
+    /// Deletes a document, at `revision` if one is given.
+    pub fn delete(
+        &mut self,
+        collection: &str,
+        id: &str,
+        revision: Option<u64>,
+    ) -> Result<WriteReceipt<Written>, Problem> {
+        parse_receipt(
+            &self.call(at_revision(HttpClientRequest::new("DELETE", document_path(collection, id)), revision))?,
+        )
+    }
+
+    /// Deletes all documents that match a filter.
+    pub fn delete_where(&mut self, collection: &str, filter: &Value) -> Result<WriteReceipt<Written>, Problem> {
+        let body = json!({ "filter": filter });
+        parse_receipt(&self.call(HttpClientRequest::new("POST", collection_path(collection, "/delete")).json(&body))?)
+    }
+
+    /// Applies `writes` atomically. Each write has the format of `/v1/batch`.
+    pub fn batch(&mut self, writes: &[Value]) -> Result<WriteReceipt<Vec<Written>>, Problem> {
+        #[derive(Deserialize)]
+        struct BatchResults {
+            results: Vec<Written>,
+        }
+        let reply = self.call(HttpClientRequest::new("POST", "/v1/batch").json(&json!({ "writes": writes })))?;
+        Ok(parse_receipt::<BatchResults>(&reply)?.map(|it| it.results))
+    }
+
+    /// Returns a page of matching documents. Query and result have the format of the route `find`.
+    pub fn find(&mut self, collection: &str, query: &Value) -> Result<Value, Problem> {
+        self.call(HttpClientRequest::new("POST", collection_path(collection, "/find")).json(query).idempotent())?
+            .value()
+    }
+
+    /// Changes the first matching document, and returns it in [`Written::document`]. `update` has the format of the
+    /// route `find_and_update`.
+    pub fn find_and_update(&mut self, collection: &str, update: &Value) -> Result<WriteReceipt<Written>, Problem> {
+        parse_receipt(
+            &self.call(HttpClientRequest::new("POST", collection_path(collection, "/find_and_update")).json(update))?,
+        )
+    }
+
+    /// Returns the different values of a field. Query and result have the format of the route `distinct`.
+    pub fn distinct(&mut self, collection: &str, query: &Value) -> Result<Value, Problem> {
+        self.call(HttpClientRequest::new("POST", collection_path(collection, "/distinct")).json(query).idempotent())?
+            .value()
+    }
+
+    /// Groups documents. Query and result have the format of the route `group`.
+    pub fn group(&mut self, collection: &str, query: &Value) -> Result<Value, Problem> {
+        self.call(HttpClientRequest::new("POST", collection_path(collection, "/group")).json(query).idempotent())?
+            .value()
+    }
+
+    /// Counts the documents that match a filter.
+    pub fn count(&mut self, collection: &str, filter: &Value) -> Result<u64, Problem> {
+        let body = json!({ "filter": filter });
+        let reply =
+            self.call(HttpClientRequest::new("POST", collection_path(collection, "/count")).json(&body).idempotent())?;
+        reply.value()?["count"].as_u64().ok_or_else(|| foreign("no count"))
+    }
+
+    /// Returns the outcome of the write with this idempotency key.
+    pub fn outcome(&mut self, key: IdempotencyKey) -> Result<Value, Problem> {
+        self.call(HttpClientRequest::new("GET", format!("/v1/outcome/{key:032x}")))?.value()
+    }
+
+    /// The node that answers, and its view of the group.
+    pub fn status(&mut self) -> Result<Value, Problem> {
+        self.call(HttpClientRequest::new("GET", "/v1/status"))?.value()
+    }
+}
+
+fn at_revision(request: HttpClientRequest, revision: Option<u64>) -> HttpClientRequest {
+    match revision {
+        Some(revision) => request.header("if-match", format!("\"{revision}\"")),
+        None => request,
+    }
+}
+
+/// The time that one call has for its attempts.
+struct KeyLife {
+    /// Unlike `Instant`, this clock counts the time in suspend.
+    clock: TransportClock,
+    span: Duration,
+    /// Whether an attempt with this key may be in the log.
+    may_be_used: bool,
+}
+
+impl KeyLife {
+    fn new(may_be_used: bool) -> Self {
+        KeyLife { clock: TransportClock::start(), span: KEYED_TIMEOUT_MAX, may_be_used }
+    }
+
+    /// The life of an unused key begins anew with each attempt.
+    fn begin_attempt(&mut self) {
+        if !self.may_be_used {
+            self.clock = TransportClock::start();
+        }
+    }
+
+    fn mark_used(&mut self) {
+        self.may_be_used = true;
+    }
+
+    fn left(&self) -> Duration {
+        (Time::ZERO + self.span).since(self.clock.now())
+    }
+
+    fn is_over(&self) -> bool {
+        self.may_be_used && self.left().is_zero()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -582,5 +798,19 @@ mod tests {
         assert_eq!(client.key, Some((7, true)));
         assert!(client.call(HttpClientRequest::new("PUT", "/v1/collections/a")).is_err());
         assert_eq!(client.key, None);
+    }
+
+    #[test]
+    fn attempts_that_reach_nobody_prolong_only_an_unused_key() {
+        for may_be_used in [true, false] {
+            let mut life = KeyLife { span: Duration::from_millis(20), ..KeyLife::new(may_be_used) };
+            std::thread::sleep(2 * life.span);
+            life.begin_attempt();
+            assert_eq!(life.is_over(), may_be_used);
+            life.mark_used();
+            std::thread::sleep(2 * life.span);
+            life.begin_attempt();
+            assert!(life.is_over());
+        }
     }
 }

@@ -78,7 +78,7 @@ async fn requests_and_watches_that_wait_too_long_to_compile_are_refused_and_coun
     let options = HttpOptions::default();
     let (meter, server) = (options.meter.clone(), serve(options));
     let (to, filter) = (server.local_addr(), "%7B%22a%22:%7B%22$regex%22:%22b%22%7D%7D");
-    let other_request = crate::service::documents::http::patterns::COMPILER.acquire().await;
+    let other_request = crate::service::documents::http::worker::COMPILER.acquire().await;
     let count = ask(to, "POST", "/v1/collections/c/count?within=100ms", r#"{"filter":{"a":{"$regex":"b"}}}"#);
     let watch = ask(to, "GET", &format!("/v1/collections/c/watch?within=100ms&filter={filter}"), "");
     drop(other_request);

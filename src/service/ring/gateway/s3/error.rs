@@ -10,7 +10,7 @@ use std::fmt::Display;
 pub(super) type S3Result<T> = Result<T, S3Error>;
 
 /// The codes on which the front itself decides.
-pub(super) const NO_BUCKET: &str = "NoSuchBucket";
+const NO_BUCKET: &str = "NoSuchBucket";
 pub(super) const NO_KEY: &str = "NoSuchKey";
 pub(super) const NO_UPLOAD: &str = "NoSuchUpload";
 pub(super) const BAD_RANGE: &str = "InvalidRange";

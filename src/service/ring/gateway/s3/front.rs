@@ -5,16 +5,13 @@ use super::super::metrics;
 use super::super::nodes::Nodes;
 use super::super::options::{GatewayLimits, GatewayOptions, TRANSFERS_MAX};
 use super::error::{S3Error, S3Result};
-use super::hosts::HostName;
-use super::incoming::{Incoming, Source};
-use super::keys::SigningKeys;
 use super::operation::Operation;
-use super::payload::{Payload, no_length};
-use super::request::S3Request;
+use super::payload::{Incoming, Payload, Source, no_length};
+use super::request::{HostName, S3Request};
 use super::response::{Response, empty, of_error, patiently};
-use super::signature::Claim;
+use super::signature::{Claim, SigningKeys};
 use super::store::Store;
-use super::{buckets, completion, deletes, listing, multipart, reads, writes};
+use super::{buckets, multipart, objects};
 use crate::base::access_key::{AccessKey, Right};
 use crate::service::ring::netmap::NodeStatus;
 use crate::web::server::auth::AccessError;
@@ -187,14 +184,16 @@ async fn perform(
         Operation::GetBucketVersioning => {
             buckets::default_setting(&store, &request.bucket()?, "VersioningConfiguration").await
         }
-        Operation::ListObjects => listing::version_1(&store, &request).await,
-        Operation::ListObjectsV2 => listing::version_2(&store, &request).await,
-        Operation::GetObject => reads::get(&store, &request).await,
-        Operation::GetObjectTagging => reads::tagging(&store, &request.object()?).await,
-        Operation::PutObject => writes::put(&store, &request, Incoming::new(source, content()?)).await,
-        Operation::CopyObject => patiently(async move { writes::copy(&store, &request).await }).await,
-        Operation::DeleteObject => deletes::one(&store, &request).await,
-        Operation::DeleteObjects => deletes::many(&store, &request.bucket()?, Incoming::new(source, summed()?)).await,
+        Operation::ListObjects => buckets::list_objects(&store, &request).await,
+        Operation::ListObjectsV2 => buckets::list_objects_v2(&store, &request).await,
+        Operation::GetObject => objects::get(&store, &request).await,
+        Operation::GetObjectTagging => objects::tagging(&store, &request.object()?).await,
+        Operation::PutObject => objects::put(&store, &request, Incoming::new(source, content()?)).await,
+        Operation::CopyObject => patiently(async move { objects::copy(&store, &request).await }).await,
+        Operation::DeleteObject => objects::delete(&store, &request).await,
+        Operation::DeleteObjects => {
+            objects::delete_many(&store, &request.bucket()?, Incoming::new(source, summed()?)).await
+        }
         Operation::CreateMultipartUpload => multipart::create(&store, &request).await,
         Operation::UploadPart => multipart::put_part(&store, &request, source, content()?).await,
         Operation::UploadPartCopy => patiently(async move { multipart::copy_part(&store, &request).await }).await,
@@ -205,8 +204,8 @@ async fn perform(
             store.check(Right::Write, request.object()?.name.as_str())?;
             // The checksum of this request is that of the object, not of the body.
             let chosen =
-                completion::chosen_parts(&Incoming::new(source, signed()?).xml("CompleteMultipartUpload").await?)?;
-            patiently(async move { completion::complete(&store, &request, &chosen).await }).await
+                multipart::chosen_parts(&Incoming::new(source, signed()?).xml("CompleteMultipartUpload").await?)?;
+            patiently(async move { multipart::complete(&store, &request, &chosen).await }).await
         }
     }
 }

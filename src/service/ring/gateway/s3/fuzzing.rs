@@ -4,9 +4,9 @@
 //!   [step][method and address LF][name: value LF]..[LF][body]
 //! ```
 
-use super::completion::chosen_parts;
 use super::error::S3Result;
 use super::metadata::labels_of;
+use super::multipart::chosen_parts;
 use super::operation::Operation;
 use super::payload::Payload;
 use super::request::{ROOT, S3Request};

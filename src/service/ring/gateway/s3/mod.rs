@@ -3,10 +3,10 @@
 //! | file | content |
 //! |---|---|
 //! | `front` | the server; passes each request through the files of the next row, in their order |
-//! | `request` `hosts` `signature` `keys` `operation` | bucket, key and parameters; a bucket in the host name; who has signed them; the cluster's keys; what is asked |
-//! | `buckets` `listing` `reads` `writes` `deletes` `multipart` `completion` | the operations |
-//! | `conditions` `metadata` | `If-Match` and its relatives; an object's headers as labels |
-//! | `incoming` `payload` `chunks` `checksum` | reads a body; checks it; its framing; its sums |
+//! | `request` `signature` `operation` | bucket, key and parameters; the access key that has signed them; the operation that they select |
+//! | `buckets` `objects` `multipart` | the operations |
+//! | `conditions` `metadata` | `If-Match` and the other preconditions; an object's headers as labels |
+//! | `payload` `chunks` `checksum` | reads and checks a body; the `aws-chunked` framing; the checksum algorithms |
 //! | `store` | the ring, as one key sees it |
 //! | `response` `xml` `error` | answers |
 //!
@@ -43,26 +43,19 @@
 
 mod front;
 
-mod hosts;
-mod keys;
 mod operation;
 mod request;
 mod signature;
 
 mod buckets;
-mod completion;
-mod deletes;
-mod listing;
 mod multipart;
-mod reads;
-mod writes;
+mod objects;
 
 mod conditions;
 mod metadata;
 
 mod checksum;
 mod chunks;
-mod incoming;
 mod payload;
 
 mod store;
@@ -75,5 +68,4 @@ mod xml;
 pub mod fuzzing;
 
 pub use front::S3Front;
-pub use hosts::HostName;
-pub use request::ROOT;
+pub use request::{HostName, ROOT};

@@ -1,50 +1,56 @@
-//! Uploads in parts, up to their [completion](super::completion). Each part is one extent in the ring.
+//! Multipart uploads. Each part is one extent in the ring, so the completion joins the parts without writing any byte again.
 //!
 //! The ring keeps one tag for an upload, and one for each part. Both are JSON: [`UploadTag`] and [`PartTag`].
 
 use super::super::headers::set;
+use super::buckets::{ListOptions, ROWS_MAX, key_parameter};
 use super::checksum::{Algorithm, Checksum};
-use super::error::{S3Error, S3Result};
-use super::incoming::{Incoming, Source};
-use super::listing::{ListOptions, ROWS_MAX, key_parameter};
-use super::metadata::{checksum_type, labels_of, quoted, with_checksum};
-use super::payload::{Payload, Sums, named_algorithm};
-use super::request::{Object, S3Request};
+use super::conditions;
+use super::error::{NO_UPLOAD, OVERTAKEN, S3Error, S3Result};
+use super::metadata::{checksum_of, checksum_type, labels_of, quoted, with_checksum, with_sums};
+use super::objects::{copied, source_of, stored};
+use super::payload::{Incoming, Payload, Source, Sums, checksum_header, named_algorithm};
+use super::request::{Object, S3Request, encoded_path};
 use super::response::{Response, empty, of_xml, owner, timestamp};
 use super::store::Store;
-use super::writes::{copied, source_of, stored};
-use super::xml::Xml;
+use super::xml::{Element, Xml, malformed};
 use crate::base::access_key::Right;
-use crate::service::ring::catalog::{Labels, UploadPart, UploadRow};
+use crate::service::ring::catalog::{Labels, PartChoice, UploadPart, UploadRow};
 use crate::service::ring::ids::PushId;
-use crate::service::ring::text::json::{JsonRequest, LabelledPush, PushTarget, end_of, rows_of, to_json};
+use crate::service::ring::text::json::{JsonRequest, LabelledPush, PushTarget, UploadEnd, end_of, rows_of, to_json};
 use crate::web::server::auth::since_1970;
+use data_encoding::{BASE64, HEXLOWER};
 use hyper::StatusCode;
+use md5::{Digest, Md5};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The highest number of a part.
 const PARTS_MAX: u16 = 10_000;
+/// Each part except the last has at least so many bytes.
+const PART_BYTES_MIN: u64 = 5 << 20;
+/// Maximum number of attempts while parts are being replaced.
+const TRIES_MAX: usize = 3;
 
 /// What an upload keeps until its completion gives it the ETag.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct UploadTag {
+struct UploadTag {
     /// Milliseconds since 1970.
     begun_ms: u64,
-    pub(super) algorithm: Option<Algorithm>,
+    algorithm: Option<Algorithm>,
     /// Whether the object gets a checksum of its parts' checksums, and not of its bytes.
-    pub(super) is_composite: bool,
+    is_composite: bool,
 }
 
 /// What is known about the bytes of a part.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct PartTag {
+struct PartTag {
     /// Milliseconds since 1970.
     stored_ms: u64,
     /// In hexadecimal digits.
-    pub(super) md5: String,
-    pub(super) checksum: Option<Checksum>,
+    md5: String,
+    checksum: Option<Checksum>,
 }
 
 /// Reads a tag. Other clients of the ring may have written anything.
@@ -53,24 +59,19 @@ pub(super) fn decoded<T: DeserializeOwned + Default>(tag: Option<&str>) -> T {
 }
 
 /// The upload that a request names.
-pub(super) struct Upload {
-    pub(super) object: Object,
-    pub(super) id: PushId,
+struct Upload {
+    object: Object,
+    id: PushId,
 }
 
 impl Upload {
-    pub(super) fn of(request: &S3Request) -> S3Result<Self> {
+    fn of(request: &S3Request) -> S3Result<Self> {
         let (object, text) = (request.object()?, request.parameter("uploadId").unwrap_or_default());
         Ok(Upload { object, id: PushId::from_upload_id(text).ok_or_else(S3Error::no_upload)? })
     }
 
     /// Returns the upload's tag, at most `limit` parts behind the number `after`, and whether more follow.
-    pub(super) async fn parts(
-        &self,
-        store: &Store,
-        after: u16,
-        limit: u16,
-    ) -> S3Result<(UploadTag, Vec<UploadPart>, bool)> {
+    async fn parts(&self, store: &Store, after: u16, limit: u16) -> S3Result<(UploadTag, Vec<UploadPart>, bool)> {
         let request = JsonRequest::Parts { name: self.object.name.clone(), upload: self.id, after, limit };
         let lines = store.explained(&self.object.bucket, store.call(request).await).await?;
         let (tag, has_more): (Option<String>, bool) = end_of(&lines)?;
@@ -215,6 +216,152 @@ pub(super) async fn list_uploads(store: &Store, request: &S3Request) -> S3Result
         .with_all(first.iter().filter_map(upload))
         .with_all(first.keys().filter(|(_, id)| id.is_empty()).map(|(key, _)| options.folder_row(key)));
     Ok(of_xml(xml))
+}
+
+/// A part that the client has chosen.
+pub(super) struct ChosenPart {
+    number: u16,
+    /// In hexadecimal digits.
+    md5: String,
+    checksums: Vec<Checksum>,
+}
+
+/// Reads the body of a completion.
+pub(super) fn chosen_parts(root: &Element) -> S3Result<Vec<ChosenPart>> {
+    root.check_children(|name| name == "Part")?;
+    let elements = Algorithm::ALL.map(|algorithm| (algorithm, algorithm.element()));
+    let read = |part: &Element| {
+        // Some clients send a row of the list of parts back as it is.
+        let others = ["PartNumber", "ETag", "Size", "LastModified"];
+        part.check_children(|name| others.contains(&name) || elements.iter().any(|(_, element)| element == name))?;
+        let number = part.text_of("PartNumber")?.and_then(|number| number.trim().parse().ok());
+        let (number, tag) =
+            number.zip(part.text_of("ETag")?).ok_or_else(|| malformed("a part needs a number and an ETag"))?;
+        let mut checksums = Vec::new();
+        for (algorithm, element) in &elements {
+            let value = part.text_of(element)?.map(str::trim).filter(|value| !value.is_empty());
+            checksums.extend(value.map(|value| Checksum { algorithm: *algorithm, value: value.into() }));
+        }
+        Ok(ChosenPart { number, md5: tag.trim().trim_matches('"').into(), checksums })
+    };
+    match root.all("Part").map(read).collect::<S3Result<Vec<_>>>()? {
+        parts if parts.is_empty() => Err(malformed("it names no part")),
+        parts if !parts.is_sorted_by(|a, b| a.number < b.number) => {
+            Err(S3Error::bad("InvalidPartOrder", "the numbers of the parts must rise"))
+        }
+        parts => Ok(parts),
+    }
+}
+
+/// Returns the MD5 of the parts' MD5s, with their number behind it.
+fn tag_of(chosen: &[ChosenPart]) -> String {
+    let mut all = Md5::new();
+    chosen.iter().for_each(|part| all.update(HEXLOWER.decode(part.md5.as_bytes()).unwrap_or_default()));
+    format!("{}-{}", HEXLOWER.encode(&all.finalize()), chosen.len())
+}
+
+pub(super) async fn complete(store: &Store, request: &S3Request, chosen: &[ChosenPart]) -> S3Result<Xml> {
+    let (upload, mut tries) = (Upload::of(request)?, 1);
+    let checksum = loop {
+        match complete_once(store, request, &upload, chosen).await {
+            Err(error) if error.code == OVERTAKEN && tries < TRIES_MAX => tries += 1,
+            // The client may have missed the answer to an earlier completion.
+            Err(error) if error.code == NO_UPLOAD => match store.find(&upload.object.name).await? {
+                Some(file) if file.upload == Some(upload.id) && file.labels.tag == Some(tag_of(chosen)) => {
+                    let stored = checksum_of(&file.labels);
+                    break check_claim(checksum_header(request)?, stored.as_ref()).map(|()| stored)?;
+                }
+                _ => return Err(error),
+            },
+            done => break done?,
+        }
+    };
+    let xml = Xml::new("CompleteMultipartUploadResult")
+        .with("Location", encoded_path(&request.path))
+        .with("Bucket", upload.object.bucket.name())
+        .with("Key", upload.object.key())
+        .with("ETag", quoted(&tag_of(chosen)))
+        .with_any("ChecksumType", checksum.as_ref().map(|it| checksum_type(it.value.contains('-'))));
+    Ok(with_checksum(xml, checksum.as_ref()))
+}
+
+/// Returns the checksum of the new object.
+async fn complete_once(
+    store: &Store,
+    request: &S3Request,
+    upload: &Upload,
+    chosen: &[ChosenPart],
+) -> S3Result<Option<Checksum>> {
+    let (tag, mut all, mut has_more) = upload.parts(store, 0, ROWS_MAX as u16).await?;
+    while let Some(last) = all.last().filter(|_| has_more) {
+        let more;
+        (_, more, has_more) = upload.parts(store, last.number, ROWS_MAX as u16).await?;
+        all.extend(more);
+    }
+    let parts = chosen.iter().map(|part| stored_as(part, &all)).collect::<S3Result<Vec<_>>>()?;
+    if let Some(short) = parts.iter().rev().skip(1).find(|part| part.size < PART_BYTES_MIN) {
+        let why = format!("part {} has less than 5 MiB, and is not the last one", short.number);
+        return Err(S3Error::bad("EntityTooSmall", why));
+    }
+    let size: u64 = parts.iter().map(|part| part.size).sum();
+    if request.header("x-amz-mp-object-size").is_some_and(|claimed| claimed.parse() != Ok(size)) {
+        return Err(S3Error::bad("InvalidRequest", format!("the parts have {size} bytes, not x-amz-mp-object-size")));
+    }
+    let checksum = checked_sum(request, &tag, &parts)?;
+    let end = UploadEnd {
+        name: upload.object.name.clone(),
+        upload: upload.id,
+        choice: PartChoice::of(parts.iter().map(|part| (part.number, part.tag.as_deref()))),
+        labels: with_sums(Labels::default(), Some(tag_of(chosen)), checksum.clone()),
+        expected: conditions::expected(store, request, &upload.object).await?,
+        folder: upload.object.bucket.folder().clone(),
+    };
+    let done = store.call(JsonRequest::CompleteUpload(end.into())).await;
+    conditions::decided(store, request, &upload.object, done).await.map(|_| checksum)
+}
+
+/// Returns the stored part that has all that the client says about it.
+fn stored_as<'p>(chosen: &ChosenPart, all: &'p [UploadPart]) -> S3Result<&'p UploadPart> {
+    let fits = |part: &&UploadPart| {
+        let PartTag { md5, checksum, .. } = decoded(part.tag.as_deref());
+        md5 == chosen.md5 && chosen.checksums.iter().all(|it| Some(it) == checksum.as_ref())
+    };
+    let found = all.binary_search_by_key(&chosen.number, |part| part.number).ok().map(|at| &all[at]).filter(fits);
+    let why = || format!("part {} is missing, or has another ETag or checksum: upload it again", chosen.number);
+    found.ok_or_else(|| S3Error::bad("InvalidPart", why()))
+}
+
+/// Returns the checksum of the object, if its upload has asked for one. A checksum in the request must match.
+fn checked_sum(request: &S3Request, upload: &UploadTag, parts: &[&UploadPart]) -> S3Result<Option<Checksum>> {
+    let claimed = checksum_header(request)?;
+    let Some(algorithm) = upload.algorithm.or(claimed.as_ref().map(|it| it.algorithm)) else { return Ok(None) };
+    let is_composite = match request.header("x-amz-checksum-type") {
+        Some(given) if upload.algorithm.is_some() && given != checksum_type(upload.is_composite) => {
+            return Err(S3Error::bad("InvalidRequest", "the upload has begun with another x-amz-checksum-type"));
+        }
+        _ if upload.algorithm.is_some() => upload.is_composite,
+        _ => claimed.as_ref().is_some_and(|it| it.value.contains('-')),
+    };
+    let sum_of = |part: &&UploadPart| {
+        let own = decoded::<PartTag>(part.tag.as_deref()).checksum.filter(|it| it.algorithm == algorithm)?;
+        Some((BASE64.decode(own.value.as_bytes()).ok()?, part.size))
+    };
+    let sums: Option<Vec<_>> = parts.iter().map(sum_of).collect();
+    let own =
+        sums.and_then(|sums| if is_composite { Some(algorithm.composite(&sums)) } else { algorithm.joined(&sums) });
+    let why = "this checksum cannot be checked: name its algorithm when the upload begins";
+    let own = own.ok_or_else(|| S3Error::bad("InvalidRequest", why))?;
+    check_claim(claimed, Some(&own)).map(|()| Some(own))
+}
+
+fn check_claim(claimed: Option<Checksum>, own: Option<&Checksum>) -> S3Result<()> {
+    let Some(claimed) = claimed else { return Ok(()) };
+    // Clients may leave out the number of parts.
+    let has_value = |own: &Checksum| own.value == claimed.value || own.value.split('-').next() == Some(&claimed.value);
+    match own.is_some_and(|own| own.algorithm == claimed.algorithm && has_value(own)) {
+        true => Ok(()),
+        false => Err(S3Error::bad("BadDigest", "the parts do not have the checksum of the request")),
+    }
 }
 
 #[cfg(test)]

@@ -1,15 +1,22 @@
-//! Checks the signature of a request: version 4 in a header or in the address, and version 2 in the address.
+//! Authenticates a request: parses its signature, and finds the access key that has made it. Signature version 4 is
+//! accepted in a header or in a presigned URL, and version 2 in a presigned URL.
 //!
 //! **Guarantee.** A signature covers the method, the path, and every `x-amz-` header. Version 4 also covers the host and
 //! all parameters. Version 2 covers the parameters that choose an operation.
 
+use super::super::nodes::Nodes;
 use super::error::{S3Error, S3Result};
 use super::request::{S3Request, encoded_path};
-use crate::base::access_key::{SignatureVersion, is_same_secret};
+use crate::base::access_key::{AccessKey, KeyRing, SignatureVersion, UNCONFIRMED, is_same_secret};
 use crate::base::words::percent_encoded;
+use crate::service::ring::text::RingRequest;
+use crate::web::server::auth::AccessError;
+use crate::web::server::keys::{KeyChecker, KeySource, KeysFuture};
 use data_encoding::{BASE64, HEXLOWER};
 use ring::digest::{SHA256, digest};
 use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY, HMAC_SHA256};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -23,7 +30,7 @@ const LIFE_MAX: u64 = 7 * 24 * 3600;
 
 /// What a request says about its signature. Only [`Claim::is_signed_by`] proves it.
 pub(super) struct Claim {
-    pub(super) key_name: String,
+    key_name: String,
     /// What the signature says about the body: its SHA-256, or a word such as [`UNSIGNED`].
     pub(super) payload: String,
     signature: String,
@@ -42,7 +49,7 @@ pub(super) struct ChunkSigner {
     previous: String,
 }
 
-pub(super) fn mismatch() -> S3Error {
+fn mismatch() -> S3Error {
     S3Error::forbidden("SignatureDoesNotMatch", "the signature is wrong: the secret must be the key's whole text")
 }
 
@@ -247,6 +254,75 @@ impl ChunkSigner {
         let text = format!("{ALGORITHM}-{kind}\n{}\n{}\n{sums}", self.scope, self.previous);
         self.previous = HEXLOWER.encode(hmac::sign(&self.key, text.as_bytes()).as_ref());
         if is_same_secret(self.previous.as_bytes(), given.as_bytes()) { Ok(()) } else { Err(mismatch()) }
+    }
+}
+
+/// Why the last read of the keys has failed, until one succeeds. Locked only to read or set the text.
+type LastFailure = Arc<Mutex<Option<String>>>;
+
+/// The signing keys of the cluster, as a majority has confirmed them lately.
+pub(super) struct SigningKeys {
+    version_2: Arc<KeyChecker>,
+    version_4: Arc<KeyChecker>,
+}
+
+struct FromNodes {
+    nodes: Arc<Nodes>,
+    version: SignatureVersion,
+    last_failure: LastFailure,
+}
+
+impl KeySource for FromNodes {
+    fn read_keys(&self, _confirmed: bool, _timeout: Duration) -> KeysFuture {
+        let (nodes, request) = (self.nodes.clone(), RingRequest::SigningKeys(self.version));
+        let last_failure = self.last_failure.clone();
+        Box::pin(async move {
+            let read = nodes.ask(&request).await;
+            let failure = read.as_ref().err().map(ToString::to_string);
+            // Strangers must not learn addresses of nodes, so only the operator gets the reason.
+            let before =
+                std::mem::replace(&mut *last_failure.lock().unwrap_or_else(PoisonError::into_inner), failure.clone());
+            if let (None, Some(why)) = (before, failure) {
+                log::warn!(target: "nodewright::s3", "the access keys cannot be read, so all requests are refused: {why}");
+            }
+            let (mut lines, link) = read.ok()?;
+            nodes.give_back(link);
+            lines.pop();
+            KeyRing::decode(&HEXLOWER.decode(lines.concat().as_bytes()).ok()?)
+        })
+    }
+}
+
+impl SigningKeys {
+    pub(super) fn new(nodes: &Arc<Nodes>) -> Self {
+        let last_failure = LastFailure::default();
+        let checker =
+            |version| KeyChecker::new(FromNodes { nodes: nodes.clone(), version, last_failure: last_failure.clone() });
+        SigningKeys { version_2: checker(SignatureVersion::V2), version_4: checker(SignatureVersion::V4) }
+    }
+
+    /// Returns the checker of the keys that can sign this claim.
+    pub(super) fn checker(&self, claim: &Claim) -> &Arc<KeyChecker> {
+        match claim.version() {
+            SignatureVersion::V2 => &self.version_2,
+            SignatureVersion::V4 => &self.version_4,
+        }
+    }
+
+    /// Returns the signing key that proves the claim.
+    pub(super) async fn signer_of(&self, claim: &Claim) -> S3Result<AccessKey> {
+        let is_known = AtomicBool::new(false);
+        let proves = |key: &AccessKey| {
+            is_known.store(true, Ordering::Relaxed);
+            claim.is_signed_by(key.secret())
+        };
+        self.checker(claim).find(&claim.key_name, proves).await.map_err(|error| match error {
+            AccessError::UnconfirmedKey => {
+                S3Error::unavailable(format!("{UNCONFIRMED}: try again, or see the server's log"))
+            }
+            _ if is_known.load(Ordering::Relaxed) => mismatch(),
+            _ => S3Error::forbidden("InvalidAccessKeyId", "no access key has this name: see `nodewright cluster keys`"),
+        })
     }
 }
 

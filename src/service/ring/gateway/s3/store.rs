@@ -2,11 +2,9 @@
 
 use super::super::failover_read::FailoverRead;
 use super::super::node_connection::NodeConnection;
-use super::super::node_request::{ask, send_last};
 use super::super::nodes::Nodes;
 use super::error::{NO_KEY, NO_UPLOAD, S3Error, S3Result};
-use super::incoming::{Batch, Incoming};
-use super::payload::Sums;
+use super::payload::{Batch, Incoming, Sums};
 use super::request::{Bucket, Object};
 use crate::base::access_key::{AccessKey, Need, Right};
 use crate::service::ring::catalog::{Description, Labels, ListEntry};
@@ -37,7 +35,7 @@ pub(super) struct Store {
 }
 
 async fn lines(nodes: &Nodes, request: &RingRequest) -> S3Result<Vec<String>> {
-    let (lines, link) = ask(nodes, request).await?;
+    let (lines, link) = nodes.ask(request).await?;
     nodes.give_back(link);
     Ok(lines)
 }
@@ -125,8 +123,7 @@ impl Store {
         (offset, length): (u64, u64),
     ) -> S3Result<(Description, FailoverRead)> {
         let request = RingRequest::Json(JsonRequest::Read { name: object.name.clone(), offset, length });
-        let (lines, link) =
-            self.explained(&object.bucket, ask(&self.own, &request).await.map_err(S3Error::from)).await?;
+        let (lines, link) = self.explained(&object.bucket, self.own.ask(&request).await.map_err(S3Error::from)).await?;
         let RangeHeader { length, version, .. } = RangeHeader::read(&lines.concat())?;
         let position = ReadPosition::new(object.name.clone(), (offset, length), Some(version));
         Ok((description_in(&lines)?, FailoverRead::at(self.own.clone(), position, link)))
@@ -160,7 +157,7 @@ impl Store {
                     self.send(&mut link, &request, &std::mem::take(&mut pieces)).await?;
                 }
                 pieces.push(labels.into());
-                PushReceipt::read(&send_last(&self.own, &mut link, &request, &pieces.concat()).await?)?;
+                PushReceipt::read(&self.own.send_last(&mut link, &request, &pieces.concat()).await?)?;
                 self.own.give_back(link);
                 return Ok(sums);
             }

@@ -60,7 +60,7 @@ pub(super) struct Element {
     pub(super) name: String,
     /// With all its spaces, which may belong to a key.
     pub(super) text: String,
-    pub(super) children: Vec<Element>,
+    children: Vec<Element>,
 }
 
 pub(super) fn malformed(why: impl Display) -> S3Error {

@@ -22,24 +22,30 @@
 //! Error responses have the body `{"code":..,"message":..,"state":"done"|"not_done"|"unknown"}`.
 
 mod files;
-mod keyed;
 mod problem;
-mod routes;
-mod upload;
 
-use super::bodies::ResponseBody;
+use super::bodies::{ResponseBody, discard, json, whole};
 use super::metrics;
 use super::state::GatewayState;
-use crate::web::server::auth;
+use crate::service::ring::name::{FileName, percent_decode};
+use crate::service::ring::netmap::{Netmap, NodeStatus};
+use crate::service::ring::text::{ClientError, RingRequest as Line};
+use crate::web::server::auth::{self, AccessError};
+use crate::web::server::connections::AcceptedConnection;
 use crate::web::server::exchange::{self, AfterClose, ExchangeRules};
 use crate::web::server::listener::Client;
+use crate::web::server::meaning::{self, OtherMeaning};
 use crate::web::server::origins;
 use crate::web::server::probes::Probe;
 use crate::web::server::socket::Socket;
 use axum::body::Body;
 use bytes::Bytes;
-use hyper::{Request, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::{Body as _, Frame};
+use hyper::header::{self, CONTENT_LENGTH};
+use hyper::{Method, Request, Response, StatusCode};
 use problem::{GatewayProblem, HttpResult};
+use serde_json::{Map, Value, json};
 use std::io;
 use std::sync::Arc;
 
@@ -67,7 +73,7 @@ pub(super) async fn serve(socket: Socket, said: Bytes, client: &Client, shared: 
 async fn let_in(request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> Response<Body> {
     // A busy gateway is alive, and a restart would break its transfers.
     if let Some(probe) = Probe::of(&request) {
-        return routes::probe(probe, shared).map(Body::new);
+        return answer_probe(probe, shared).map(Body::new);
     }
     if metrics::is_asked(&request) {
         let (head, _) = request.into_parts();
@@ -108,10 +114,145 @@ async fn answer(request: Request<Body>, client: &Client, shared: &Arc<GatewaySta
     let by_token = auth::admit(token, request.headers());
     let Some(text) = auth::key_in(token, request.headers()).filter(|_| token.is_some() || by_token.is_ok()) else {
         by_token?;
-        return routes::answer(request, shared).await;
+        return route(request, shared).await;
     };
     let key = text.to_owned();
-    keyed::answer(request, &key, &client.connection, shared).await
+    route_with_key(request, &key, &client.connection, shared).await
+}
+
+pub(super) async fn route(request: Request<Body>, shared: &Arc<GatewayState>) -> HttpResult {
+    let uri = request.uri().clone();
+    let path = uri.path();
+    let method = request.method().clone();
+    let read = method == Method::GET || method == Method::HEAD;
+    if matches!(method, Method::PUT | Method::POST | Method::DELETE)
+        && let Err(other) = check_meaning(&request)
+    {
+        discard(request).await;
+        return Err(other.into());
+    }
+    if let Some(text) = path.strip_prefix("/files/").filter(|text| !text.is_empty()) {
+        let name = name_in_path(text)?;
+        return match method {
+            Method::GET | Method::HEAD => files::get(shared, name, &request.into_parts().0).await,
+            Method::PUT | Method::POST => files::put(shared, name, request).await,
+            Method::DELETE => files::delete(shared, name, &request.into_parts().0.headers).await,
+            _ => Err(not_allowed("GET, HEAD, PUT, POST, DELETE")),
+        };
+    }
+    if let Some(text) = path.strip_prefix("/file/pull/") {
+        return if read {
+            files::get(shared, name_in_path(text)?, &request.into_parts().0).await
+        } else {
+            Err(not_allowed("GET, HEAD"))
+        };
+    }
+    match path {
+        "/files" if read => files::list(shared, uri.query().unwrap_or_default()).await,
+        "/netmap" if read => Ok(netmap(shared.nodes.netmap(), |status| status)),
+        "/health" if read => health(&shared.nodes.netmap()),
+        "/api/nodes" | "/netmap/get" if read => fresh(shared).await,
+        "/api/files" | "/file/list" if read => files::all(shared).await,
+        "/api/upload" | "/file/push" if method == Method::POST || method == Method::PUT => {
+            let given = request.headers().get("x-filename").map(|value| value.as_bytes().to_vec());
+            let missing = || GatewayProblem::new(StatusCode::BAD_REQUEST, "name", "the header X-Filename is missing");
+            files::put(shared, of_bytes(&given.ok_or_else(missing)?)?, request).await
+        }
+        "/network/heal" if method == Method::POST => {
+            meaning::check_unconditional(request.headers())?;
+            let line = shared.nodes.ask_line(&Line::Heal).await?;
+            Ok(json(StatusCode::OK, &json!({ "message": line.trim_start_matches("OK ") })))
+        }
+        "/files" | "/netmap" | "/health" | "/metrics" | "/api/nodes" | "/netmap/get" | "/api/files" | "/file/list" => {
+            Err(not_allowed("GET, HEAD"))
+        }
+        "/api/upload" | "/file/push" | "/network/heal" => Err(not_allowed("POST")),
+        _ => {
+            let why = "there is no such path: /files, /files/<name>, /netmap, /health, /metrics, /network/heal";
+            Err(GatewayProblem::new(StatusCode::NOT_FOUND, "path", why))
+        }
+    }
+}
+
+/// Refuses a write that asks for more than to replace or delete a whole file.
+fn check_meaning(request: &Request<Body>) -> Result<(), OtherMeaning> {
+    if let Some(pair) = request.uri().query().unwrap_or_default().split('&').find(|pair| !pair.is_empty()) {
+        let name = pair.split_once('=').map_or(pair, |(name, _)| name);
+        let cause = format!("the parameter '{name:.64}' is unknown, because a write takes none");
+        let remedy = "leave it out. For a condition, send If-Match or If-None-Match";
+        return Err(OtherMeaning { status: StatusCode::BAD_REQUEST, code: "query", cause, remedy });
+    }
+    if let Some(name) = meaning::KEY_HEADERS.into_iter().find(|name| request.headers().contains_key(*name)) {
+        let remedy = "send If-Match or If-None-Match instead";
+        return Err(OtherMeaning { remedy, ..OtherMeaning::of_header(name, "a memory of earlier attempts") });
+    }
+    meaning::check_headers(request.method(), request.headers())
+}
+
+fn not_allowed(methods: &str) -> GatewayProblem {
+    GatewayProblem::new(StatusCode::METHOD_NOT_ALLOWED, "method", format!("this path takes {methods}"))
+}
+
+fn name_in_path(text: &str) -> Result<FileName, GatewayProblem> {
+    let wrong = || GatewayProblem::new(StatusCode::BAD_REQUEST, "name", "a % without two hexadecimal digits after it");
+    of_bytes(&percent_decode(text.as_bytes()).ok_or_else(wrong)?)
+}
+
+fn of_bytes(bytes: &[u8]) -> Result<FileName, GatewayProblem> {
+    FileName::from_bytes(bytes).map_err(|error| GatewayProblem::new(StatusCode::BAD_REQUEST, "name", error.to_string()))
+}
+
+fn netmap(map: Netmap, shown: impl Fn(NodeStatus) -> NodeStatus) -> hyper::Response<ResponseBody> {
+    let states: Map<String, Value> =
+        map.0.into_iter().map(|(port, status)| (port, Value::String(shown(status).to_string()))).collect();
+    let mut response = json(StatusCode::OK, &states);
+    response.headers_mut().insert(header::CACHE_CONTROL, header::HeaderValue::from_static("no-store"));
+    response
+}
+
+/// Fetches the current netmap from a node, reduced to the states `Alive` and `Dead`.
+async fn fresh(shared: &Arc<GatewayState>) -> HttpResult {
+    let (lines, _) = shared.nodes.ask(&Line::Netmap { all: false }).await?;
+    let map = Netmap::from_lines(lines.iter().map(String::as_str));
+    let map = map.map_err(|why| GatewayProblem::new(StatusCode::BAD_GATEWAY, "odd", why))?;
+    Ok(netmap(map, NodeStatus::plain))
+}
+
+pub(super) fn answer_probe(probe: Probe, shared: &GatewayState) -> hyper::Response<ResponseBody> {
+    let map = shared.nodes.netmap();
+    let alive = map.0.values().filter(|status| status.plain() == NodeStatus::Alive).count();
+    let mut response = hyper::Response::new(whole(""));
+    *response.status_mut() = probe.status(2 * alive > map.0.len());
+    response
+}
+
+fn health(map: &Netmap) -> HttpResult {
+    let alive = map.0.values().filter(|status| status.plain() == NodeStatus::Alive).count();
+    let told = json!({ "nodes": map.0.len(), "alive": alive });
+    Ok(json(if alive > 0 { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, &told))
+}
+
+async fn route_with_key(
+    request: Request<Body>,
+    key: &str,
+    connection: &AcceptedConnection,
+    shared: &GatewayState,
+) -> HttpResult {
+    let keyed = shared.with_key(key).ok_or(AccessError::WrongKey)?;
+    // Some routes answer without a node, and a push must not be read before its key is known to be valid.
+    match keyed.nodes.check_key().await {
+        Ok(()) => {}
+        Err(ClientError::Denied(_)) => return Err(AccessError::WrongKey.into()),
+        Err(nobody) => return Err(nobody.into()),
+    }
+    let mut response = route(request, &keyed).await.map_err(GatewayProblem::of_key)?;
+    let Some(cutoff) = keyed.cutoff(connection).map(Arc::new) else { return Ok(response) };
+    // A mapped body no longer tells its length.
+    if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0) {
+        response.headers_mut().insert(CONTENT_LENGTH, length.into());
+    }
+    let guard = move |frame: Frame<Bytes>| frame.map_data(|content| cutoff.clone().attach(content));
+    Ok(response.map(|body| body.map_frame(guard).boxed_unsync()))
 }
 
 #[cfg(test)]
