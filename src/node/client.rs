@@ -27,7 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The named services of a cloud that write.
 const ORDERED_SERVICES: [&str; 4] = ["CreateCollection", "DeleteCollection", "AddDocument", "DeleteDocument"];
-/// The parameter that gives such a write its place: `<session>:<number>`, in decimal. Nodes of version 0.3 ignore it.
+/// The parameter that orders such a write: `<session>:<number>`, in decimal. Nodes of version 0.3 ignore it.
 pub(crate) const SESSION: &str = "session";
 
 /// A blocking client for named services. A client makes one call at a time, so create one for each thread.
@@ -51,8 +51,8 @@ pub struct NodeClient {
     at: usize,
     security: Security,
     link: Option<ClientLink>,
-    /// If the name of the link has several nodes: the node of the link, and all of them.
-    choice: Option<(SocketAddr, Vec<SocketAddr>)>,
+    /// If the current host name resolves to several nodes: the connected one, and all of them.
+    resolved: Option<(SocketAddr, Vec<SocketAddr>)>,
     /// The nodes that could not serve the present call.
     tried: Vec<SocketAddr>,
     timeout: Duration,
@@ -78,19 +78,19 @@ impl NodeClient {
         security: Security,
     ) -> Result<Self, CallError> {
         let addresses = addresses.into_iter().map(Into::into).collect();
-        let (link, choice, tried) = Default::default();
+        let (link, resolved, tried) = Default::default();
         let mut client = NodeClient {
             addresses,
             at: 0,
             security,
             link,
-            choice,
+            resolved,
             tried,
             timeout: TIMEOUT,
             next_id: 1,
             session: new_session(),
         };
-        client.over_all(Instant::now() + TIMEOUT, |client, deadline| match client.linked(deadline) {
+        client.try_each_node(Instant::now() + TIMEOUT, |client, deadline| match client.current_link(deadline) {
             Ok(_) => CallAttempt::Answered(Ok(Bytes::new())),
             Err(why) => CallAttempt::NotDone(why),
         })?;
@@ -161,27 +161,27 @@ impl NodeClient {
     }
 
     pub(super) fn ask(&mut self, name: &str, params: Params, body: &[u8]) -> Result<Bytes, CallError> {
-        self.over_all(Instant::now() + self.timeout.min(CENTURY), |client, deadline| {
+        self.try_each_node(Instant::now() + self.timeout.min(CENTURY), |client, deadline| {
             client.attempt(name, params.clone(), body, deadline)
         })
     }
 
     /// Tries each node once, starting with the current one.
-    fn over_all(
+    fn try_each_node(
         &mut self,
         deadline: Instant,
         mut attempt: impl FnMut(&mut Self, Instant) -> CallAttempt,
     ) -> Result<Bytes, CallError> {
-        let mut said = Vec::new();
+        let mut reasons = Vec::new();
         let mut names = self.addresses.len();
         self.tried.clear();
         while names > 0 {
             match attempt(self, deadline) {
                 CallAttempt::Answered(answer) => return answer,
-                CallAttempt::NotDone(why) => said.push(why),
+                CallAttempt::NotDone(why) => reasons.push(why),
             }
             self.link = None;
-            let has_untried = self.choice.take().is_some_and(|(node, all)| {
+            let has_untried = self.resolved.take().is_some_and(|(node, all)| {
                 self.tried.push(node);
                 all.iter().any(|it| !self.tried.contains(it))
             });
@@ -189,12 +189,12 @@ impl NodeClient {
                 (names, self.at) = (names - 1, (self.at + 1) % self.addresses.len());
             }
         }
-        let said = if said.is_empty() { "there is no address".to_string() } else { said.join("; ") };
-        Err(CallError::Refused(said))
+        let reasons = if reasons.is_empty() { "there is no address".to_string() } else { reasons.join("; ") };
+        Err(CallError::Refused(reasons))
     }
 
     /// Returns the connection to the current address, and connects first if necessary.
-    fn linked(&mut self, deadline: Instant) -> Result<&mut ClientLink, String> {
+    fn current_link(&mut self, deadline: Instant) -> Result<&mut ClientLink, String> {
         if self.link.is_none() {
             let left = deadline.saturating_duration_since(Instant::now()).min(CONNECT_TIMEOUT);
             let address = self.addresses[self.at].as_str();
@@ -202,7 +202,7 @@ impl NodeClient {
             let all = are_several_nodes(&nodes).then(|| nodes.clone());
             nodes.retain(|node| all.is_none() || !self.tried.contains(node));
             let link = ClientLink::connect(&nodes[..], &self.security, left);
-            self.choice = link.as_ref().ok().and_then(ClientLink::peer).zip(all);
+            self.resolved = link.as_ref().ok().and_then(ClientLink::peer).zip(all);
             self.link = Some(link.map_err(|error| format!("{address}: {error}"))?);
         }
         self.link.as_mut().ok_or_else(|| "no link".to_string())
@@ -217,7 +217,7 @@ impl NodeClient {
         let head = Message::Request { id, kind: Kind::of(name), version: 1, within_ms, params };
         let mut block = Vec::new();
         head.put(body, &mut block);
-        let link = match self.linked(deadline) {
+        let link = match self.current_link(deadline) {
             Ok(link) => link,
             Err(why) => return CallAttempt::NotDone(why),
         };
@@ -256,8 +256,7 @@ pub(crate) fn are_several_nodes(addresses: &[SocketAddr]) -> bool {
     addresses.len() > 2 || matches!(addresses, [one, other] if one.is_ipv4() == other.is_ipv4())
 }
 
-/// Sends a request and waits for its reply; replies to earlier ones are
-/// dropped.
+/// Sends a request and waits for its reply. Drops replies to earlier requests.
 fn exchange(
     link: &mut ClientLink,
     id: u64,

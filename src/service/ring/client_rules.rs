@@ -1,5 +1,5 @@
-//! The decisions of a ring's client, without sockets. `ring_client` runs them on a blocking connection, and the gateway on
-//! tokio.
+//! The rules of the text protocol for a client, without sockets. [`Client`](super::client::Client) applies them on a
+//! blocking connection, and the gateway on Tokio.
 //!
 //! **Guarantee.** A download continues only with the version that it has begun with. A request counts as *not done* only if
 //! it changes nothing, or if no node can have got all of it.
@@ -43,15 +43,20 @@ pub(crate) fn push_request(
     }
 }
 
-/// Returns the line before a frame of a stream. The length 0 completes the file.
+/// Returns the length line that precedes a frame of a streamed push. A frame of length 0 completes the file.
 pub(crate) fn frame_head(bytes: usize) -> String {
     format!("{bytes}\n")
 }
 
-/// Returns the error for a connection to `node` that broke during a request. `is_whole` says whether all of the request
+/// Returns the error for a connection to `node` that broke during a request. `is_fully_sent` says whether all of the request
 /// may have been sent.
-pub(crate) fn broken(request: &RingRequest, is_whole: bool, node: impl Display, cause: impl Display) -> ClientError {
-    let effect = if is_whole && !request.is_repeatable() { Effect::Unknown } else { Effect::NotDone };
+pub(crate) fn broken(
+    request: &RingRequest,
+    is_fully_sent: bool,
+    node: impl Display,
+    cause: impl Display,
+) -> ClientError {
+    let effect = if is_fully_sent && !request.is_repeatable() { Effect::Unknown } else { Effect::NotDone };
     ClientError::Broken { cause: format!("{node}: {cause}"), effect }
 }
 
@@ -68,7 +73,7 @@ impl<'r> ReplyLines<'r> {
         ReplyLines { request, lines: Vec::new(), bytes: 0 }
     }
 
-    /// Returns whether the line only shows that the node still works on the request.
+    /// Returns whether the line is a keepalive, which a node sends while it still works on the request.
     pub(crate) fn is_progress(&self, line: &str) -> bool {
         line.is_empty() && matches!(self.request, RingRequest::Json(_))
     }
@@ -144,7 +149,7 @@ pub(crate) struct ReadPosition {
 }
 
 impl ReadPosition {
-    /// Begins at `offset`, with at most `length` bytes. A known `version` needs the exact length.
+    /// Begins at `offset`, with at most `length` bytes. If `version` is given, `length` must not reach beyond its end.
     pub(crate) fn new(name: FileName, (offset, length): (u64, u64), version: Option<u64>) -> Self {
         ReadPosition { name, at: offset, left: length, version }
     }
@@ -163,7 +168,7 @@ impl ReadPosition {
         RingRequest::Get { offset: self.at, length: self.left, name: self.name.clone() }
     }
 
-    /// Takes the reply to [`ReadPosition::request`]. The missing bytes follow it.
+    /// Checks the reply to [`ReadPosition::request`]. On the connection, the missing bytes follow this reply.
     ///
     /// # Errors
     /// The node has another version.
@@ -176,7 +181,8 @@ impl ReadPosition {
         Ok(())
     }
 
-    /// Takes the error of [`ReadPosition::request`]. A known version has changed if the file is gone or too short.
+    /// Translates the error of [`ReadPosition::request`]. If the version is already known, a file that is gone or too
+    /// short has changed during the read.
     pub(crate) fn explain(&self, error: ClientError) -> ClientError {
         let is_gone = matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::Range));
         if is_gone && self.version.is_some() { ClientError::Changed } else { error }

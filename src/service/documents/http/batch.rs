@@ -115,12 +115,12 @@ fn first(write: FindAndUpdate, sort: &Value) -> Result<Write, StoreError> {
     Ok(Write::First(Box::new(write.sorted(Sort::parse(sort)?).returning(Returned::Nothing))))
 }
 
-pub(super) async fn commit(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let BatchBody { writes } = asked.json()?;
+pub(super) async fn commit(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let BatchBody { writes } = request.json()?;
     let step = |(at, op): (usize, BatchOperation)| {
         op.step().map_err(|why| Problem::from(DocumentError::Refused { at: 0, step: at, why }))
     };
     let steps = writes.into_iter().enumerate().map(step).collect::<Result<Vec<_>, _>>()?;
-    let (receipt, results) = front.write(steps, &asked).await?;
+    let (receipt, results) = app.write(steps, &request).await?;
     answer(200, receipt_headers(receipt), &BatchReply { results, receipt })
 }

@@ -19,8 +19,8 @@ use tokio::time::timeout;
 /// The slowest transfer that timeouts allow for: about 1 Mbit/s.
 const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 
-/// A connection takes a response up to this size at once.
-const UNCUT_BYTES_MAX: u64 = 64 << 10;
+/// A response up to this size fits into the socket's buffer at once, so there is no transfer to cut off.
+const UNGUARDED_BYTES_MAX: u64 = 64 << 10;
 
 /// Each purpose has its own budget, so slow readers cannot stop writers.
 pub(super) struct Budgets {
@@ -56,12 +56,12 @@ pub(super) fn too_long(bytes_max: usize) -> Problem {
     Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body", why, "split it: many documents go in several batches")
 }
 
-/// Reads a request body. A large body waits up to `patience` for room in `budget`.
+/// Reads a request body. A large body waits up to `time_limit` for its memory in `budget`.
 pub(super) async fn read(
     body: Body,
     limits: &HttpLimits,
     budget: &Budget,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<Bytes, Problem> {
     let bytes_max = body.size_hint().exact().unwrap_or(limits.body_bytes as u64);
     if bytes_max > limits.body_bytes as u64 {
@@ -71,8 +71,8 @@ pub(super) async fn read(
     let (mut content, mut reservation) = (Vec::new(), Reservation::default());
     while let Some(chunk) = upload.next().await? {
         if upload.received > INLINE_BYTES_MAX && !reservation.covers(upload.received) {
-            // Reserve everything at once. Bodies that grow step by step could wait for each other.
-            let Ok(reserved) = timeout(patience, budget.reserve(bytes_max as usize)).await else {
+            // Reserve everything at once. Bodies that each hold a part and wait for more could deadlock.
+            let Ok(reserved) = timeout(time_limit, budget.reserve(bytes_max as usize)).await else {
                 // Many clients read the response only after they have sent the whole body.
                 while upload.next().await?.is_some() {}
                 return Err(busy());
@@ -137,13 +137,13 @@ pub(super) async fn cut_off<F: Future<Output = ()> + Send + 'static>(
 ) -> Result<Response, Problem> {
     let connection = connection.clone();
     let mut guard = move |content: Bytes| match content.len() as u64 {
-        ..=UNCUT_BYTES_MAX => content,
+        ..=UNGUARDED_BYTES_MAX => content,
         _ => Arc::new(Cutoff::new(&connection, condition())).attach(content),
     };
     match response.body().size_hint().exact() {
-        Some(..=UNCUT_BYTES_MAX) => Ok(response),
+        Some(..=UNGUARDED_BYTES_MAX) => Ok(response),
         Some(_) => map_content(response, guard).await,
-        // A stream ends by itself, but only behind the pieces that it has queued.
+        // A watch ends by itself when the condition is met, but it would first send the chunks that it has queued.
         None => Ok(response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(&mut guard))))),
     }
 }

@@ -16,34 +16,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout for reading the store's statistics. After it, the status is returned without them.
-const GLANCE: Duration = Duration::from_secs(2);
+const STATS_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn name_of(front: &AppState, node: NodeId) -> Value {
-    front.store.name_of(node).map_or_else(|| Value::from(node.to_string()), Value::from)
+fn name_of(app: &AppState, node: NodeId) -> Value {
+    app.store.name_of(node).map_or_else(|| Value::from(node.to_string()), Value::from)
 }
 
-pub(super) async fn describe(front: Arc<AppState>, _: HttpRequest) -> Result<Response, Problem> {
-    Ok(replies::json(200, HeaderMap::new(), front.description.clone().into_bytes()))
+pub(super) async fn describe(app: Arc<AppState>, _: HttpRequest) -> Result<Response, Problem> {
+    Ok(replies::json(200, HeaderMap::new(), app.description.clone().into_bytes()))
 }
 
-pub(super) async fn status(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let log = front.store.status().await?;
-    let store = front.store.ask(StoreQuery::Collections, Consistency::Stale, GLANCE).await;
+pub(super) async fn status(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let log = app.store.status().await?;
+    let store = app.store.ask(StoreQuery::Collections, Consistency::Stale, STATS_TIMEOUT).await;
     let store = match store {
-        Ok(Some(got)) => match got.value {
-            QueryAnswer::Collections(stats) => json!(readable(stats, &asked.caller)),
+        Ok(Some(result)) => match result.value {
+            QueryAnswer::Collections(stats) => json!(readable(stats, &request.caller)),
             _ => Value::Null,
         },
         _ => Value::Null,
     };
     let ReplicaStatus { replica, leads, leader, term, commit, applied, voters, learners, hash, unusable, group } = log;
     let body = json!({
-        "node": front.store.about(),
+        "node": app.store.about(),
         "log": {
             "cluster": format!("{group:016x}"),
             "replica": format!("{replica:016x}"),
             "leads": leads,
-            "leader": leader.map(|leader| name_of(&front, leader)),
+            "leader": leader.map(|leader| name_of(&app, leader)),
             "term": term,
             "commit": commit,
             "applied": applied,
@@ -71,12 +71,12 @@ fn readable(mut stats: StoreStats, caller: &Caller) -> StoreStats {
     stats
 }
 
-pub(super) async fn members(front: Arc<AppState>, _: HttpRequest) -> Result<Response, Problem> {
-    let log = front.store.status().await?;
+pub(super) async fn members(app: Arc<AppState>, _: HttpRequest) -> Result<Response, Problem> {
+    let log = app.store.status().await?;
     let member = |member: &GroupMember, votes: bool| {
         json!({
             "node": member.node.0.to_string(),
-            "name": name_of(&front, member.node),
+            "name": name_of(&app, member.node),
             "replica": format!("{:016x}", member.replica),
             "votes": votes,
             "leads": log.leader == Some(member.node),
@@ -87,27 +87,27 @@ pub(super) async fn members(front: Arc<AppState>, _: HttpRequest) -> Result<Resp
     answer(200, HeaderMap::new(), &json!({ "members": members, "term": log.term, "applied": log.applied }))
 }
 
-pub(super) async fn remove(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let text = asked.param("node");
-    let log = front.store.status().await?;
+pub(super) async fn remove(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let text = request.param("node");
+    let log = app.store.status().await?;
     let members = log.voters.iter().chain(&log.learners);
     let named = |member: &&GroupMember| {
-        member.node.0.to_string() == text || front.store.name_of(member.node).is_some_and(|name| name == text)
+        member.node.0.to_string() == text || app.store.name_of(member.node).is_some_and(|name| name == text)
     };
     let Some(member) = members.clone().find(named) else {
         let known: Vec<_> =
-            members.map(|it| front.store.name_of(it.node).unwrap_or_else(|| it.node.0.to_string())).collect();
+            members.map(|it| app.store.name_of(it.node).unwrap_or_else(|| it.node.0.to_string())).collect();
         let why = format!("'{text}' is not a member; the members are {}", known.join(", "));
         return Err(Problem::new(axum::http::StatusCode::NOT_FOUND, "no_member", why, "GET /v1/members lists them"));
     };
-    log::warn!(target: "nodewright::http", "{} asks to remove the member {text}", asked.caller);
-    front.store.remove(member.node, asked.timeout()?).await?;
+    log::warn!(target: "nodewright::http", "{} asks to remove the member {text}", request.caller);
+    app.store.remove(member.node, request.timeout()?).await?;
     answer(200, HeaderMap::new(), &json!({ "removed": text }))
 }
 
-pub(super) async fn outcome(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let key = read_key(&asked.param("key"))?;
-    let body = match front.store.outcome(key, asked.timeout()?).await {
+pub(super) async fn outcome(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let key = read_key(&request.param("key"))?;
+    let body = match app.store.outcome(key, request.timeout()?).await {
         Ok(None) => json!({
             "known": false,
             "state": "unknown",

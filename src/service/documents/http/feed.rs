@@ -6,7 +6,7 @@
 
 use super::backend::StoreBackend;
 use super::problem::Problem;
-use super::replies::strange;
+use super::replies::unexpected_answer;
 use super::worker;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::query::Filter;
@@ -20,8 +20,8 @@ use tokio::sync::watch;
 
 /// Number of changes or documents to request from the store at once.
 pub(super) const PAGE: u32 = 500;
-/// Time without a change after which a watch gets a sign of life.
-pub(super) const QUIET: Duration = Duration::from_secs(10);
+/// Time without a change after which a watch gets a keepalive.
+pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Time in which a majority must confirm that a quiet node is up to date. An election takes less.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The memory of one feed's pages, and of all feeds together.
@@ -63,7 +63,7 @@ pub(super) struct Page {
 pub(super) enum Next {
     /// At least one page.
     Pages(Vec<Arc<Page>>),
-    /// Nothing for a while, and a majority has confirmed that.
+    /// There was no change for [`KEEPALIVE_INTERVAL`], and a majority has confirmed that this node is up to date.
     Quiet,
     /// The feed does not have these changes.
     Behind,
@@ -117,26 +117,27 @@ impl Shared {
     async fn advance(&self, collection: &Option<String>, window: &watch::Sender<Window>) -> Result<(), Problem> {
         let after = window.borrow().through;
         let query = StoreQuery::Watch(WatchQuery { collection: collection.clone(), after, limit: PAGE });
-        let Some(got) = self.store.ask(query, Consistency::Stale, QUIET).await? else {
-            // A node that is cut off sees no changes either. Any key serves for this read, which needs a majority.
+        let Some(result) = self.store.ask(query, Consistency::Stale, KEEPALIVE_INTERVAL).await? else {
+            // A partitioned node sees no changes either, so check that a majority is reachable. Looking up the outcome
+            // of any idempotency key does that.
             self.store.outcome(0, CONFIRM_TIMEOUT).await?;
             window.send_modify(|_| {});
             return Ok(());
         };
-        let bytes = worker::answer_bytes(&got.value);
-        let (page, through) = match got.value {
+        let bytes = worker::answer_bytes(&result.value);
+        let (page, through) = match result.value {
             QueryAnswer::Watched(DocumentChanges::Changes { changes, through }) if bytes <= WINDOW_BYTES_MAX / 4 => {
                 let render = async move {
                     worker::move_if_large(bytes).await;
                     Ok((change_events(&changes, through, &Filter::default()), changes))
                 };
                 let (events, changes) = worker::run(render).await?;
-                let room = self.budget.try_reserve(memory_of(&events));
-                (room.map(|room| Page { after, through, changes, events, _reservation: room }), through)
+                let memory = self.budget.try_reserve(memory_of(&events));
+                (memory.map(|memory| Page { after, through, changes, events, _reservation: memory }), through)
             }
             QueryAnswer::Watched(DocumentChanges::Changes { through, .. }) => (None, through),
             QueryAnswer::Watched(DocumentChanges::Gone { oldest }) => (None, oldest),
-            _ => return Err(strange()),
+            _ => return Err(unexpected_answer()),
         };
         window.send_modify(|window| match page {
             Some(page) => window.push(page),
@@ -212,7 +213,7 @@ impl FeedReader {
             return Ok(next);
         }
         // The sender of a feed that has not failed is dropped only with the server's threads.
-        self.0.changed().await.map_err(|_| strange())?;
+        self.0.changed().await.map_err(|_| unexpected_answer())?;
         Ok(self.look(position)?.unwrap_or(Next::Quiet))
     }
 

@@ -101,19 +101,19 @@ impl RestFront {
             return Box::pin(probes.answer(probe)).await;
         }
         if let Some(site) = site.as_ref().filter(|site| site.takes(request.uri().path())) {
-            // Boxed, because each request would otherwise copy room for this large future.
+            // Boxed, because this large future would otherwise enlarge the future of every request.
             return Box::pin(site.answer(client, request)).await;
         }
         let origin = origins.find(request.headers());
-        let mut response = self.let_in(client, request).await;
+        let mut response = self.serve_request(client, request).await;
         origins.expose(response.headers_mut(), origin, EXPOSED_HEADERS);
         // Without this header, a cache may guess a lifetime, and serve an old document (RFC 9111, section 4.2.2).
         response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
         response
     }
 
-    /// Answers a request, if its client may send one now.
-    async fn let_in(&self, client: &Client, request: Request) -> Response {
+    /// Answers a request, unless too many others are in progress.
+    async fn serve_request(&self, client: &Client, request: Request) -> Response {
         let in_progress = match client.connection.request() {
             Ok(in_progress) => in_progress,
             Err(no_room) => return Problem::from(no_room).into_response(),
@@ -160,7 +160,8 @@ impl RestFront {
             }
             Some(token) => auth::admit(Some(token), headers),
         };
-        // A key counts also where no token is needed. Otherwise a trial on one machine would show rights that it lacks.
+        // A key's rights apply even where no token is needed. Otherwise a test on the local machine would succeed with
+        // rights that the key lacks.
         if let Some((text, keys)) = auth::key_in(token.as_ref(), headers).zip(keys.as_ref())
             && (token.is_some() || by_token.is_ok())
         {

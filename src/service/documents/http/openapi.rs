@@ -1,6 +1,6 @@
 //! The description of all routes, as OpenAPI 3.1. The schemas of bodies are in `schemas.json`.
 
-use super::routes::{HttpRoute, NOTHING, ROUTES, RouteKind};
+use super::routes::{HttpRoute, NO_SCHEMA, ROUTES, RouteKind};
 use super::{HOLD, IDEMPOTENCY_KEY, INDEX, RECEIPT};
 use serde_json::{Map, Value, json as value};
 
@@ -59,12 +59,12 @@ fn operation(route: &HttpRoute) -> Value {
     if route.name == "find" {
         headers.push(HOLD);
     }
-    if route.gives == NOTHING {
+    if route.response_schema == NO_SCHEMA {
         headers.push("last-event-id");
     }
     parameters.extend(headers.into_iter().map(|name| described(name, "header")));
-    let content = match route.gives {
-        NOTHING => event_stream(),
+    let content = match route.response_schema {
+        NO_SCHEMA => event_stream(),
         name => value!({"application/json": {"schema": schema(name)}}),
     };
     let text = value!({"type": "string"});
@@ -92,10 +92,10 @@ fn operation(route: &HttpRoute) -> Value {
         operation["responses"]["304"] = value!({"description": "The document has the revision of 'if-none-match'"});
     }
     if let Ok(example) = serde_json::from_str::<Value>(route.body) {
-        let body = value!({"application/json": {"schema": schema(route.takes), "example": example}});
+        let body = value!({"application/json": {"schema": schema(route.request_schema), "example": example}});
         // Everything in these bodies has a default.
-        let optional =
-            ["CollectionOptions", "Query", "CountQuery", "GroupQuery", "WatchTokenOptions"].contains(&route.takes);
+        let optional = ["CollectionOptions", "Query", "CountQuery", "GroupQuery", "WatchTokenOptions"]
+            .contains(&route.request_schema);
         operation["requestBody"] = value!({"required": !optional, "content": body});
     }
     operation

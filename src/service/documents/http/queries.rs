@@ -1,7 +1,7 @@
 //! Routes that select documents by a filter.
 
 use super::problem::Problem;
-use super::replies::{answer, append_found, index_headers, json, strange};
+use super::replies::{answer, append_found, index_headers, json, unexpected_answer};
 use super::request::HttpRequest;
 use super::state::AppState;
 use crate::service::documents::json::{Plain, object};
@@ -31,8 +31,8 @@ fn filter(value: Option<&Plain>) -> Result<Filter, StoreError> {
     value.map_or(Ok(Filter::default()), |value| Ok(Filter::parse(value)?))
 }
 
-fn query(asked: &HttpRequest) -> Result<Find, Problem> {
-    let body: FindBody = asked.json_or_default()?;
+fn parse_find(request: &HttpRequest) -> Result<Find, Problem> {
+    let body: FindBody = request.json_or_default()?;
     let whole = Find::default();
     let read = || -> Result<Find, StoreError> {
         Ok(Find {
@@ -49,11 +49,11 @@ fn query(asked: &HttpRequest) -> Result<Find, Problem> {
     Ok(read()?)
 }
 
-pub(super) async fn find(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let kind = if asked.headers.contains_key(super::HOLD) { StoreQuery::FindHeld } else { StoreQuery::Find };
-    let question = kind(asked.param("collection"), query(&asked)?);
-    let got = front.ask(question, asked.level()?, &asked).await?;
-    let QueryAnswer::Page(page) = got.value else { return Err(strange()) };
+pub(super) async fn find(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let kind = if request.headers.contains_key(super::HOLD) { StoreQuery::FindHeld } else { StoreQuery::Find };
+    let query = kind(request.param("collection"), parse_find(&request)?);
+    let result = app.ask(query, request.level()?, &request).await?;
+    let QueryAnswer::Page(page) = result.value else { return Err(unexpected_answer()) };
     let mut body = Vec::with_capacity(64 + page.documents.iter().map(|found| found.document.len() + 96).sum::<usize>());
     body.extend_from_slice(b"{\"documents\":[");
     for (at, found) in page.documents.iter().enumerate() {
@@ -69,7 +69,7 @@ pub(super) async fn find(front: Arc<AppState>, asked: HttpRequest) -> Result<Res
     Ok(json(200, index_headers(page.at), body))
 }
 
-pub(super) async fn count(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+pub(super) async fn count(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
     /// Order and pages have no effect on a count, so they are refused.
     #[derive(Deserialize, Default)]
     #[serde(deny_unknown_fields, default)]
@@ -78,22 +78,22 @@ pub(super) async fn count(front: Arc<AppState>, asked: HttpRequest) -> Result<Re
         require_index: bool,
         max_examined: Option<u64>,
     }
-    let Body { filter: wanted, require_index, max_examined } = asked.json_or_default()?;
+    let Body { filter: wanted, require_index, max_examined } = request.json_or_default()?;
     let find = Find { filter: filter(wanted.as_ref())?, require_index, max_examined, ..Find::default() };
-    let question = StoreQuery::Count(asked.param("collection"), find);
-    let got = front.ask(question, asked.level()?, &asked).await?;
-    let QueryAnswer::Count(count) = got.value else { return Err(strange()) };
-    answer(200, index_headers(got.applied), &value!({ "count": count, "index": got.applied }))
+    let query = StoreQuery::Count(request.param("collection"), find);
+    let result = app.ask(query, request.level()?, &request).await?;
+    let QueryAnswer::Count(count) = result.value else { return Err(unexpected_answer()) };
+    answer(200, index_headers(result.applied), &value!({ "count": count, "index": result.applied }))
 }
 
-pub(super) async fn explain(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let question = StoreQuery::Explain(asked.param("collection"), query(&asked)?);
-    let got = front.ask(question, asked.level()?, &asked).await?;
-    let QueryAnswer::Plan(plan) = got.value else { return Err(strange()) };
-    answer(200, index_headers(got.applied), &value!({ "plan": plan, "index": got.applied }))
+pub(super) async fn explain(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let query = StoreQuery::Explain(request.param("collection"), parse_find(&request)?);
+    let result = app.ask(query, request.level()?, &request).await?;
+    let QueryAnswer::Plan(plan) = result.value else { return Err(unexpected_answer()) };
+    answer(200, index_headers(result.applied), &value!({ "plan": plan, "index": result.applied }))
 }
 
-pub(super) async fn distinct(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+pub(super) async fn distinct(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
@@ -103,12 +103,12 @@ pub(super) async fn distinct(front: Arc<AppState>, asked: HttpRequest) -> Result
         require_index: bool,
         max_examined: Option<u64>,
     }
-    let Body { field, filter: wanted, require_index, max_examined } = asked.json()?;
+    let Body { field, filter: wanted, require_index, max_examined } = request.json()?;
     let find = Find { filter: filter(wanted.as_ref())?, require_index, max_examined, ..Find::default() };
-    rows(&front, &asked, StoreQuery::Distinct(asked.param("collection"), find, field), "values").await
+    rows(&app, &request, StoreQuery::Distinct(request.param("collection"), find, field), "values").await
 }
 
-pub(super) async fn group(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+pub(super) async fn group(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
     #[derive(Deserialize, Default)]
     #[serde(default)]
     struct Body {
@@ -118,21 +118,21 @@ pub(super) async fn group(front: Arc<AppState>, asked: HttpRequest) -> Result<Re
         #[serde(flatten)]
         grouping: BTreeMap<String, Plain>,
     }
-    let Body { filter: wanted, require_index, max_examined, grouping } = asked.json_or_default()?;
+    let Body { filter: wanted, require_index, max_examined, grouping } = request.json_or_default()?;
     let find = Find { filter: filter(wanted.as_ref())?, require_index, max_examined, ..Find::default() };
-    let query = StoreQuery::Group(asked.param("collection"), find, Grouping::parse(&object(grouping).into())?);
-    rows(&front, &asked, query, "groups").await
+    let query = StoreQuery::Group(request.param("collection"), find, Grouping::parse(&object(grouping).into())?);
+    rows(&app, &request, query, "groups").await
 }
 
 /// Answers with the rows of a query, as the member `name`.
-async fn rows(front: &AppState, asked: &HttpRequest, query: StoreQuery, name: &str) -> Result<Response, Problem> {
-    let got = front.ask(query, asked.level()?, asked).await?;
-    let QueryAnswer::Rows(rows) = got.value else { return Err(strange()) };
-    let body = format!("{{\"{name}\":{rows},\"index\":{}}}", got.applied);
-    Ok(json(200, index_headers(got.applied), body.into_bytes()))
+async fn rows(app: &AppState, request: &HttpRequest, query: StoreQuery, name: &str) -> Result<Response, Problem> {
+    let result = app.ask(query, request.level()?, request).await?;
+    let QueryAnswer::Rows(rows) = result.value else { return Err(unexpected_answer()) };
+    let body = format!("{{\"{name}\":{rows},\"index\":{}}}", result.applied);
+    Ok(json(200, index_headers(result.applied), body.into_bytes()))
 }
 
-pub(super) async fn find_and_update(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+pub(super) async fn find_and_update(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
@@ -147,16 +147,16 @@ pub(super) async fn find_and_update(front: Arc<AppState>, asked: HttpRequest) ->
         #[serde(default, rename = "return")]
         returns: Returned,
     }
-    let body: Body = asked.json()?;
+    let body: Body = request.json()?;
     let update = FindAndUpdate::patch(Filter::parse(&body.filter)?, Patch::from_request(body.patch, None)?)
         .sorted(Sort::parse(&body.sort)?)
         .projected(Projection::parse(&body.projection)?)
         .upsert(body.upsert)
         .returning(body.returns);
-    front.write_one(Write::First(Box::new(update)), &asked, 200).await
+    app.write_one(Write::First(Box::new(update)), &request, 200).await
 }
 
-pub(super) async fn find_and_delete(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+pub(super) async fn find_and_delete(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
@@ -166,11 +166,11 @@ pub(super) async fn find_and_delete(front: Arc<AppState>, asked: HttpRequest) ->
         #[serde(default)]
         projection: Plain,
     }
-    let body: Body = asked.json()?;
+    let body: Body = request.json()?;
     let delete = FindAndUpdate::delete(Filter::parse(&body.filter)?)
         .sorted(Sort::parse(&body.sort)?)
         .projected(Projection::parse(&body.projection)?);
-    front.write_one(Write::First(Box::new(delete)), &asked, 200).await
+    app.write_one(Write::First(Box::new(delete)), &request, 200).await
 }
 
 /// Returns one batch of `write` if the request asks for batches.
@@ -179,7 +179,7 @@ fn one_batch(write: WriteMany, batches: bool, after: Option<String>, limit: Opti
         .then(|| Write::Many(write.after(after.unwrap_or_default()).limit(limit.unwrap_or(u64::MAX))))
 }
 
-pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+pub(super) async fn patch(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
@@ -192,7 +192,7 @@ pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Re
         after: Option<String>,
         limit: Option<u64>,
     }
-    let Body { filter, patch, upsert, batches, after, limit } = asked.json()?;
+    let Body { filter, patch, upsert, batches, after, limit } = request.json()?;
     let (filter, patch) = (Filter::parse(&filter)?, Patch::from_request(patch, None)?);
     let write = match one_batch(WriteMany::patch(filter.clone(), patch.clone()), batches, after, limit) {
         Some(_) if upsert => {
@@ -203,10 +203,10 @@ pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Re
         None if upsert => Write::UpsertWhere(filter, patch),
         None => Write::PatchWhere(filter, patch),
     };
-    front.write_one(write, &asked, 200).await
+    app.write_one(write, &request, 200).await
 }
 
-pub(super) async fn delete(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+pub(super) async fn delete(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
@@ -217,7 +217,7 @@ pub(super) async fn delete(front: Arc<AppState>, asked: HttpRequest) -> Result<R
         after: Option<String>,
         limit: Option<u64>,
     }
-    let Body { filter, exact, batches, after, limit } = asked.json()?;
+    let Body { filter, exact, batches, after, limit } = request.json()?;
     let filter = match (filter, exact) {
         (Some(filter), None) => Filter::parse(&filter)?,
         (None, Some(example)) => Filter::exact(&object(example))?,
@@ -227,5 +227,5 @@ pub(super) async fn delete(front: Arc<AppState>, asked: HttpRequest) -> Result<R
         }
     };
     let batch = one_batch(WriteMany::delete(filter.clone()), batches, after, limit);
-    front.write_one(batch.unwrap_or(Write::DeleteWhere(filter)), &asked, 200).await
+    app.write_one(batch.unwrap_or(Write::DeleteWhere(filter)), &request, 200).await
 }

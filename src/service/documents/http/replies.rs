@@ -61,17 +61,17 @@ pub(super) fn insert(headers: &mut HeaderMap, name: &'static str, value: String)
 
 /// Builds a JSON response.
 pub(super) fn answer(status: u16, headers: HeaderMap, body: &impl Serialize) -> Result<Response, Problem> {
-    let body = serde_json::to_vec(body).map_err(|error| lost(&error.to_string()))?;
+    let body = serde_json::to_vec(body).map_err(|error| answer_lost(&error.to_string()))?;
     Ok(json(status, headers, body))
 }
 
 /// Returns the error for a request that took effect but whose result cannot be returned.
-pub(super) fn lost(why: &str) -> Problem {
+pub(super) fn answer_lost(why: &str) -> Problem {
     DocumentError::Done(why.to_string()).into()
 }
 
 /// Returns the error for an answer whose type does not match the query. This indicates a bug.
-pub(super) fn strange() -> Problem {
+pub(super) fn unexpected_answer() -> Problem {
     Problem::from(StoreError::Unreadable)
 }
 

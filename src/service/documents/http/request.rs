@@ -18,15 +18,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The default timeout of a request; the next constant is the maximum.
+/// The timeout of a request without the parameter `within`.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The highest value of `within`.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 /// Maximum number of revisions in `If-Match`.
 const REVISIONS_MAX: usize = 16;
 /// Maximum bytes of a body without whitespace and needless escapes. The largest valid batch has less.
 const COMPACT_BYTES_MAX: usize = 20 << 20;
-/// Maximum number of values outside of documents, and of objects among them. These are parsed, and so need at most about
-/// 100 MB for each copy.
+/// Maximum number of JSON values in filters and operands, and of objects among these values. Unlike documents, they are
+/// parsed into a tree, which needs about 100 MB at these limits.
 const PARSED_MAX: (usize, usize) = (1_000_000, 150_000);
 /// Members of a request that stay text.
 const KEPT_AS_TEXT: [&str; 2] = ["document", "patch"];
@@ -47,7 +48,7 @@ pub(super) struct HttpRequest {
     pub(super) query: BTreeMap<String, String>,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
-    /// The time until the request got its turn, which counts towards its timeout.
+    /// The time that the request has waited for a slot, which counts towards its timeout.
     pub(super) waited: Duration,
 }
 
@@ -288,7 +289,8 @@ fn parsed_in_request(text: &[u8]) -> Result<(usize, usize), Problem> {
     })
 }
 
-/// Values that a patch only stores stay text.
+/// Counts the parsed values of a patch. The operands of `$set`, `$setOnInsert` and `$push` are only stored, so they
+/// stay text.
 fn parsed_in_patch(text: &[u8]) -> (usize, usize) {
     let is_parsed = |name: &str| name.starts_with('$') && !["$set", "$setOnInsert", "$push"].contains(&name);
     members(text).filter(|(name, _)| is_parsed(name)).map(|(_, operands)| count_values(operands)).fold((0, 0), sum)
@@ -347,14 +349,14 @@ impl fmt::Display for Caller {
     }
 }
 
-/// What a route demands.
+/// The right that an access key needs for a route.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Rule {
     /// The right for the whole cluster.
     All(Right),
     /// The right for the collection in the path.
     Path(Right),
-    /// The right in any place. If the body names collections, the handler checks each of them.
+    /// The right for at least one collection. If the body names collections, the handler checks each of them.
     Somewhere(Right),
 }
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Stands for the schema of a request without a body, and of an answer that is a stream.
-pub(super) const NOTHING: &str = "None";
+pub(super) const NO_SCHEMA: &str = "None";
 const HINT: &str = "GET /v1/openapi.json describes all routes";
 
 /// The future that a route handler returns.
@@ -41,20 +41,19 @@ pub(super) struct HttpRoute {
     pub(super) summary: &'static str,
     /// Parameters of the query, besides those of its kind.
     pub(super) query: &'static [&'static str],
-    /// Whether it writes (and takes an idempotency key), reads (and takes a level),
-    /// or neither.
+    /// Whether it writes (and takes an idempotency key), reads (and takes a consistency level), or neither.
     pub(super) kind: RouteKind,
     /// What an access key needs.
     pub(super) rule: Rule,
-    /// The schema of the request's body in `schemas.json`, or [`NOTHING`].
-    pub(super) takes: &'static str,
+    /// The schema of the request's body in `schemas.json`, or [`NO_SCHEMA`].
+    pub(super) request_schema: &'static str,
     /// An example of the request's body, as JSON.
     pub(super) body: &'static str,
-    /// The schema of the answer, or [`NOTHING`].
-    pub(super) gives: &'static str,
+    /// The schema of the answer, or [`NO_SCHEMA`].
+    pub(super) response_schema: &'static str,
     /// The HTTP status on success.
     pub(super) status: u16,
-    does: RouteHandler,
+    handler: RouteHandler,
 }
 
 impl HttpRoute {
@@ -84,7 +83,7 @@ impl RouteKind {
 
 macro_rules! routes {
     ($($method:ident $path:literal $name:ident $kind:ident $place:ident($right:ident) $status:literal $query:expr, $summary:literal,
-       $takes:ident $($body:literal)? => $gives:ident, $does:path;)*) => {
+       $request_schema:ident $($body:literal)? => $response_schema:ident, $handler:path;)*) => {
         &[$(HttpRoute {
             method: stringify!($method),
             path: $path,
@@ -93,11 +92,11 @@ macro_rules! routes {
             query: $query,
             kind: RouteKind::$kind,
             rule: Rule::$place(Right::$right),
-            takes: stringify!($takes),
+            request_schema: stringify!($request_schema),
             body: concat!($($body)?),
-            gives: stringify!($gives),
+            response_schema: stringify!($response_schema),
             status: $status,
-            does: |front, asked| Box::pin($does(front, asked)),
+            handler: |app, request| Box::pin($handler(app, request)),
         }),*]
     };
 }
@@ -157,21 +156,22 @@ pub(super) const ROUTES: &[HttpRoute] = routes! {
         WatchTokenOptions r#"{"collection":"people","expire_after_ms":3600000}"# => WatchToken, watch::create_token;
 };
 
-/// Answers a request of a client that is admitted.
-pub(super) async fn answer(front: &Arc<AppState>, caller: Caller, client: &Client, request: Request) -> Response {
+/// Finds the route of an authenticated request, and answers the request.
+pub(super) async fn answer(app: &Arc<AppState>, caller: Caller, client: &Client, request: Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     let Some(route) = find_route(method, path) else { return refusal(method, path) };
     let answered = match path_params(route, path) {
-        Ok(params) => check_and_handle(front, route, params, caller, client, request).await,
+        Ok(params) => check_and_handle(app, route, params, caller, client, request).await,
         Err(problem) => Err(problem),
     };
     if answered.as_ref().is_err_and(|problem| problem.code == BUSY) {
-        front.options.meter.record(Load::Refused);
+        app.options.meter.record(Load::Refused);
     }
     answered.into_response()
 }
 
-/// Tells reads from writes. The method does not, because queries use `POST`.
+/// Decides whether a request goes on after its client has closed the connection. The method alone does not tell a read
+/// from a write, because queries use `POST`.
 pub(super) fn after_close(request: &Request) -> AfterClose {
     let is_query = || find_route(request.method(), request.uri().path()).is_some_and(|route| !route.changes());
     if request.method() == Method::POST && is_query() { AfterClose::AnswerSoon } else { AfterClose::by_method(request) }
@@ -228,7 +228,7 @@ fn after_segment(text: &[u8]) -> &[u8] {
 
 /// Checks a request against its route, and calls the handler.
 async fn check_and_handle(
-    front: &Arc<AppState>,
+    app: &Arc<AppState>,
     route: &'static HttpRoute,
     params: PathParams,
     caller: Caller,
@@ -239,7 +239,7 @@ async fn check_and_handle(
     let Query(pairs) = pairs.map_err(|error| Problem::bad("query", error))?;
     let mut query = BTreeMap::new();
     for (name, value) in pairs {
-        if !takes(route, &name) {
+        if !accepts_parameter(route, &name) {
             let known: Vec<_> = route.kind.query().iter().chain(route.query).copied().collect();
             return Err(Problem::bad("query", format!("unknown parameter '{name}'; allowed: {}", known.join(", "))));
         }
@@ -251,26 +251,29 @@ async fn check_and_handle(
     let (owner, connection) =
         (Owner::new(client.address.ip(), caller.key().map(|key| key.name())), client.connection.clone());
     let (headers, body, waited) = (parts.headers, Bytes::new(), Duration::ZERO);
-    let mut asked = HttpRequest { caller, owner, connection, params, query, headers, body, waited };
-    asked.caller.check(route.rule.need(&asked.param("collection")))?;
-    let (patience, budgets) = (asked.timeout()?, &front.budgets);
-    asked.body = body::read(content, &front.options.limits, &budgets.requests, patience).await?;
-    // Only now, because many clients read the response only after they have sent the whole body.
+    let mut request = HttpRequest { caller, owner, connection, params, query, headers, body, waited };
+    request.caller.check(route.rule.need(&request.param("collection")))?;
+    let (time_limit, budgets) = (request.timeout()?, &app.budgets);
+    request.body = body::read(content, &app.options.limits, &budgets.requests, time_limit).await?;
+    // This is checked after the body is read, because many clients read the response only after they have sent the
+    // whole body.
     if route.changes() {
-        meaning::check_headers(&parts.method, &asked.headers)?;
+        meaning::check_headers(&parts.method, &request.headers)?;
     }
     let turns = match route.kind {
-        RouteKind::Writes => &front.turns.writes,
-        RouteKind::Reads => &front.turns.reads,
-        RouteKind::Other => &front.turns.others,
+        RouteKind::Writes => &app.turns.writes,
+        RouteKind::Reads => &app.turns.reads,
+        RouteKind::Other => &app.turns.others,
     };
-    // The other half of the time is for the work. A write that begins just before its deadline would end as "unknown".
-    let (queued, patience) = (Instant::now(), patience / 2);
-    let _turn = client.connection.turn(turns, &asked.owner, patience).await?;
-    asked.waited = queued.elapsed().min(patience);
-    let key = asked.caller.key().cloned().zip(front.options.keys.as_ref());
-    let work = worker::run(handle(front.clone(), route, asked));
-    // The body and the answer can each take minutes, in which the key may be removed. For writes, the log checks that.
+    // Wait at most half of the time for a slot. A write that began just before its deadline would end with an unknown
+    // outcome.
+    let (queued, time_limit) = (Instant::now(), time_limit / 2);
+    let _turn = client.connection.turn(turns, &request.owner, time_limit).await?;
+    request.waited = queued.elapsed().min(time_limit);
+    let key = request.caller.key().cloned().zip(app.options.keys.as_ref());
+    let work = worker::run(handle(app.clone(), route, request));
+    // Reading the body and computing the answer can each take minutes, in which the access key may be removed. So it is
+    // checked again here. For writes, the log does that.
     let response = match key.filter(|_| route.kind != RouteKind::Writes) {
         None => work.await?,
         Some((key, checker)) => {
@@ -282,7 +285,8 @@ async fn check_and_handle(
                     false => why.into(),
                 }),
             };
-            // After a pause of the process, the answer can come before the next regular check of the key.
+            // If the process was paused, the answer can be ready before the periodic check has noticed the key's
+            // removal.
             if !route.changes() {
                 checker.confirm(&key, false).await?;
             }
@@ -293,28 +297,28 @@ async fn check_and_handle(
 }
 
 /// Calls the handler of the route; on a worker thread if the body is large.
-async fn handle(front: Arc<AppState>, route: &'static HttpRoute, asked: HttpRequest) -> Result<Response, Problem> {
-    let bytes = asked.body.len();
+async fn handle(app: Arc<AppState>, route: &'static HttpRoute, request: HttpRequest) -> Result<Response, Problem> {
+    let bytes = request.body.len();
     let _reservation = if bytes > worker::INLINE_BYTES_MAX {
-        let reserved = tokio::time::timeout(asked.timeout()?, front.budgets.parsed.reserve(bytes)).await;
+        let reserved = tokio::time::timeout(request.timeout()?, app.budgets.parsed.reserve(bytes)).await;
         Some(reserved.map_err(|_| body::busy())?)
     } else {
         None
     };
     worker::move_if_large(bytes).await;
-    if route.takes == NOTHING && !asked.is_empty() {
+    if route.request_schema == NO_SCHEMA && !request.is_empty() {
         return Err(Problem::bad("body", "this route does not accept a body"));
     }
     if route.changes() && !route.path.ends_with("{id}") {
-        asked.refuse_conditions()?;
+        request.refuse_conditions()?;
     }
-    if may_have_patterns(&asked.body) {
-        return worker::in_turn(asked.timeout()?, async { (route.does)(front, asked).await }).await;
+    if may_have_patterns(&request.body) {
+        return worker::with_compiler_permit(request.timeout()?, async { (route.handler)(app, request).await }).await;
     }
-    (route.does)(front, asked).await
+    (route.handler)(app, request).await
 }
 
-fn takes(route: &HttpRoute, name: &str) -> bool {
+fn accepts_parameter(route: &HttpRoute, name: &str) -> bool {
     route.kind.query().contains(&name) || route.query.contains(&name)
 }
 

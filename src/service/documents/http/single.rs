@@ -2,7 +2,7 @@
 
 use super::problem::Problem;
 use super::replies::{
-    BatchReply, WriteReply, answer, append_found, index_headers, insert, json, receipt_headers, strange,
+    BatchReply, WriteReply, answer, append_found, index_headers, insert, json, receipt_headers, unexpected_answer,
 };
 use super::request::{HttpRequest, Precondition, check_writes};
 use super::state::AppState;
@@ -18,11 +18,11 @@ use std::sync::Arc;
 /// The media type of RFC 7396.
 const MERGE_PATCH: &str = "application/merge-patch+json";
 
-pub(super) async fn add(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let collection = asked.param("collection");
-    let text = asked.text()?;
+pub(super) async fn add(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let collection = request.param("collection");
+    let text = request.text()?;
     if !text.starts_with(b"[") {
-        return front.write_one(Write::Insert(Document::from_compact(&text)?), &asked, 201).await;
+        return app.write_one(Write::Insert(Document::from_compact(&text)?), &request, 201).await;
     }
     check_writes(&text)?;
     let insert = |(at, document)| match Document::from_compact(document) {
@@ -30,24 +30,24 @@ pub(super) async fn add(front: Arc<AppState>, asked: HttpRequest) -> Result<Resp
         Err(why) => Err(Problem::from(DocumentError::Refused { at: 0, step: at, why })),
     };
     let steps = elements(&text).enumerate().map(insert).collect::<Result<Vec<_>, _>>()?;
-    let (receipt, written) = front.write(steps, &asked).await?;
+    let (receipt, written) = app.write(steps, &request).await?;
     answer(201, receipt_headers(receipt), &BatchReply { results: written, receipt })
 }
 
-pub(super) async fn get(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let (collection, id) = (asked.param("collection"), asked.param("id"));
-    let projection = asked.query.get("projection").map_or(Value::Null, |names| Value::from(names.as_str()));
+pub(super) async fn get(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let (collection, id) = (request.param("collection"), request.param("id"));
+    let projection = request.query.get("projection").map_or(Value::Null, |names| Value::from(names.as_str()));
     let projection = Projection::parse(&projection).map_err(StoreError::from)?;
-    let question = StoreQuery::Get { collection: collection.clone(), ids: vec![id.clone()], projection };
-    let got = front.ask(question, asked.level()?, &asked).await?;
-    let QueryAnswer::Documents(mut found) = got.value else { return Err(strange()) };
+    let query = StoreQuery::Get { collection: collection.clone(), ids: vec![id.clone()], projection };
+    let result = app.ask(query, request.level()?, &request).await?;
+    let QueryAnswer::Documents(mut found) = result.value else { return Err(unexpected_answer()) };
     let Some(found) = found.pop().flatten() else {
         return Err(StoreError::NoDocument { collection, id }.into());
     };
     let tag = format!("\"{}\"", found.revision);
-    let mut headers = index_headers(got.applied);
+    let mut headers = index_headers(result.applied);
     insert(&mut headers, "etag", tag.clone());
-    let known = asked.headers.get(header::IF_NONE_MATCH).and_then(|known| known.to_str().ok()).unwrap_or_default();
+    let known = request.headers.get(header::IF_NONE_MATCH).and_then(|known| known.to_str().ok()).unwrap_or_default();
     if known.split(',').map(str::trim).any(|known| known == "*" || known.trim_start_matches("W/") == tag) {
         let mut unchanged = json(304, headers, Vec::new());
         unchanged.headers_mut().remove(header::CONTENT_TYPE);
@@ -56,85 +56,85 @@ pub(super) async fn get(front: Arc<AppState>, asked: HttpRequest) -> Result<Resp
     let mut body = Vec::with_capacity(found.document.len() + 96);
     append_found(&mut body, &found);
     body.pop();
-    body.extend_from_slice(format!(",\"index\":{}}}", got.applied).as_bytes());
+    body.extend_from_slice(format!(",\"index\":{}}}", result.applied).as_bytes());
     Ok(json(200, headers, body))
 }
 
-pub(super) async fn put(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let id = asked.param("id");
-    let document = Document::from_compact(&asked.text()?)?.with_id(|| id.clone())?;
+pub(super) async fn put(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let id = request.param("id");
+    let document = Document::from_compact(&request.text()?)?.with_id(|| id.clone())?;
     if let Some(other) = document.id().filter(|other| *other != id) {
         return Err(Problem::bad(
             "id",
             format!("the path names '{id}', the document's '{ID}' is {}", Value::from(other)),
         ));
     }
-    // An id from the path is not checked yet.
+    // Validate the document again, because its id may have come from the path.
     let document = Document::from_compact(document.as_bytes())?;
-    conditionally(&front, &asked, |condition| put_if(&front, &asked, document.clone(), condition)).await
+    conditionally(&app, &request, |condition| put_if(&app, &request, document.clone(), condition)).await
 }
 
 async fn put_if(
-    front: &AppState,
-    asked: &HttpRequest,
+    app: &AppState,
+    request: &HttpRequest,
     document: Document,
     condition: Precondition,
 ) -> Result<Response, Problem> {
     let write = match condition {
-        Precondition::Absent if asked.flag("replace")? => {
+        Precondition::Absent if request.flag("replace")? => {
             return Err(Problem::bad(
                 "replace",
                 "'replace' needs a document, If-None-Match needs none: send one of them",
             ));
         }
         Precondition::Absent => Write::Insert(document),
-        Precondition::None if !asked.flag("replace")? => Write::Upsert(document),
+        Precondition::None if !request.flag("replace")? => Write::Upsert(document),
         Precondition::None | Precondition::Exists => Write::Replace(document, None),
         Precondition::Revision(revision) => Write::Replace(document, Some(revision)),
     };
-    front.write_one(write, asked, 200).await.map_err(|problem| condition.failed(problem))
+    app.write_one(write, request, 200).await.map_err(|problem| condition.failed(problem))
 }
 
-pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let patch = asked.patch(&asked.param("id"))?;
+pub(super) async fn patch(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let patch = request.patch(&request.param("id"))?;
     // A backend may forward its users' merge patches after it has checked their names. `$set` would evade that check.
-    if patch.has_operators() && declares_merge_patch(&asked) {
+    if patch.has_operators() && declares_merge_patch(&request) {
         let why =
             format!("a body of the type {MERGE_PATCH} has no operators such as '$set': send it as application/json");
         return Err(Problem::bad("query", why));
     }
-    conditionally(&front, &asked, |condition| patch_if(&front, &asked, patch.clone(), condition)).await
+    conditionally(&app, &request, |condition| patch_if(&app, &request, patch.clone(), condition)).await
 }
 
-fn declares_merge_patch(asked: &HttpRequest) -> bool {
-    asked.headers.get_all(header::CONTENT_TYPE).iter().any(|value| {
+fn declares_merge_patch(request: &HttpRequest) -> bool {
+    request.headers.get_all(header::CONTENT_TYPE).iter().any(|value| {
         let mut parts = value.as_bytes().split(|byte| b";,".contains(byte));
         parts.any(|part| part.trim_ascii().eq_ignore_ascii_case(MERGE_PATCH.as_bytes()))
     })
 }
 
 async fn patch_if(
-    front: &AppState,
-    asked: &HttpRequest,
+    app: &AppState,
+    request: &HttpRequest,
     patch: Patch,
     condition: Precondition,
 ) -> Result<Response, Problem> {
-    let (id, upsert) = (asked.param("id"), asked.flag("upsert")?);
+    let (id, upsert) = (request.param("id"), request.flag("upsert")?);
     if upsert && condition != Precondition::None {
         return Err(Problem::bad("upsert", "a precondition needs a document, 'upsert' creates one: send one of them"));
     }
     let write = Write::Patch { id, patch, revision: condition.revision()?, upsert };
-    front.write_one(write, asked, 200).await
+    app.write_one(write, request, 200).await
 }
 
-pub(super) async fn delete(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    conditionally(&front, &asked, |condition| delete_if(&front, &asked, condition)).await
+pub(super) async fn delete(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    conditionally(&app, &request, |condition| delete_if(&app, &request, condition)).await
 }
 
-async fn delete_if(front: &AppState, asked: &HttpRequest, condition: Precondition) -> Result<Response, Problem> {
-    let (collection, id) = (asked.param("collection"), asked.param("id"));
+async fn delete_if(app: &AppState, request: &HttpRequest, condition: Precondition) -> Result<Response, Problem> {
+    let (collection, id) = (request.param("collection"), request.param("id"));
     let step = BatchWrite { collection: collection.clone(), write: Write::Delete(id.clone(), condition.revision()?) };
-    let (receipt, mut written) = front.write(vec![step], asked).await.map_err(|problem| condition.failed(problem))?;
+    let (receipt, mut written) = app.write(vec![step], request).await.map_err(|problem| condition.failed(problem))?;
     let written = written.pop().unwrap_or_default();
     if condition == Precondition::Exists && written.deleted == 0 {
         return Err(condition.failed(StoreError::NoDocument { collection, id }.into()));
@@ -142,16 +142,16 @@ async fn delete_if(front: &AppState, asked: &HttpRequest, condition: Preconditio
     answer(200, receipt_headers(receipt), &WriteReply { written, receipt })
 }
 
-/// Calls `write` with the request's precondition. A command has room for one revision, so of a list it gets the
-/// document's present revision. The store checks that revision again, atomically with the write.
+/// Calls `write` with the request's precondition. A store command holds only one revision. If `If-Match` lists several,
+/// the command gets the one that the document has now, and the store checks it again, atomically with the write.
 async fn conditionally<F: Future<Output = Result<Response, Problem>>>(
-    front: &AppState,
-    asked: &HttpRequest,
+    app: &AppState,
+    request: &HttpRequest,
     write: impl Fn(Precondition) -> F,
 ) -> Result<Response, Problem> {
-    let mut conditions = asked.conditions()?;
+    let mut conditions = request.conditions()?;
     if conditions.len() > 1 {
-        let present = present_revision(front, asked).await?.map(Precondition::Revision);
+        let present = present_revision(app, request).await?.map(Precondition::Revision);
         conditions.sort_by_key(|condition| Some(*condition) != present);
     }
     let mut result = write(conditions[0]).await;
@@ -166,12 +166,12 @@ async fn conditionally<F: Future<Output = Result<Response, Problem>>>(
     result
 }
 
-async fn present_revision(front: &AppState, asked: &HttpRequest) -> Result<Option<u64>, Problem> {
+async fn present_revision(app: &AppState, request: &HttpRequest) -> Result<Option<u64>, Problem> {
     let projection = Projection::parse(&Value::from(ID)).map_err(StoreError::from)?;
-    let question = StoreQuery::Get { collection: asked.param("collection"), ids: vec![asked.param("id")], projection };
-    match front.ask(question, Consistency::Linearizable, asked).await.map(|got| got.value) {
+    let query = StoreQuery::Get { collection: request.param("collection"), ids: vec![request.param("id")], projection };
+    match app.ask(query, Consistency::Linearizable, request).await.map(|result| result.value) {
         Ok(QueryAnswer::Documents(mut found)) => Ok(found.pop().flatten().map(|found| found.revision)),
-        Ok(_) => Err(strange()),
+        Ok(_) => Err(unexpected_answer()),
         // The write reports a missing collection, or repeats its stored outcome.
         Err(problem) if problem.status == 404 => Ok(None),
         Err(problem) => Err(problem),

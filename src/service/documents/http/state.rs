@@ -4,7 +4,7 @@ use super::backend::StoreBackend;
 use super::body::Budgets;
 use super::feed::{self, Feeds};
 use super::problem::Problem;
-use super::replies::{ReceiptBody, WriteReply, answer, lost, receipt_headers};
+use super::replies::{ReceiptBody, WriteReply, answer, answer_lost, receipt_headers};
 use super::request::HttpRequest;
 use super::worker;
 use crate::base::access_key::{Need, Right};
@@ -64,7 +64,8 @@ impl HttpOptions {
     }
 }
 
-/// The places for work in the store. Each kind has its own, so slow queries delay neither writes nor the status.
+/// The slots for concurrent work in the store. Each kind of request has its own, so slow queries delay neither writes
+/// nor the status.
 pub(super) struct WorkTurns {
     pub(super) writes: Turns,
     pub(super) reads: Turns,
@@ -74,7 +75,7 @@ pub(super) struct WorkTurns {
 }
 
 impl Default for WorkTurns {
-    /// The sum is below the 1,024 calls that the store's mailbox takes without blocking. So many writes fill a round of
+    /// The sum is below the 1,024 calls that the store's mailbox takes without blocking. 384 writes fill one round of
     /// the log, and more would only wait there.
     fn default() -> Self {
         let [writes, reads, others, catching_up] = [384, 256, 128, 32].map(Turns::new);
@@ -96,14 +97,14 @@ pub(super) struct AppState {
 }
 
 impl AppState {
-    /// Commits a command, unless the caller's access key is removed before.
+    /// Commits a command. The log refuses it if the caller's access key is removed first.
     pub(super) async fn commit(
         &self,
         command: StoreCommand,
-        asked: &HttpRequest,
+        request: &HttpRequest,
     ) -> Result<WriteReceipt<CommandResult>, Problem> {
-        let fence = asked.caller.key().map(|key| fence_of(key));
-        match self.store.commit(command, asked.key()?, fence, asked.timeout()?).await {
+        let fence = request.caller.key().map(|key| fence_of(key));
+        match self.store.commit(command, request.key()?, fence, request.timeout()?).await {
             Err(error) if error.kind() == ErrorKind::LockLost => Err(AccessError::WrongKey.into()),
             outcome => Ok(outcome?),
         }
@@ -113,22 +114,27 @@ impl AppState {
     pub(super) async fn write(
         &self,
         steps: Vec<BatchWrite>,
-        asked: &HttpRequest,
+        request: &HttpRequest,
     ) -> Result<(ReceiptBody, Vec<Written>), Problem> {
-        steps.iter().try_for_each(|step| asked.caller.check(Need::Collection(Right::Write, &step.collection)))?;
-        let receipt = self.commit(StoreCommand::Write(steps), asked).await?;
+        steps.iter().try_for_each(|step| request.caller.check(Need::Collection(Right::Write, &step.collection)))?;
+        let receipt = self.commit(StoreCommand::Write(steps), request).await?;
         worker::move_if_large(worker::result_bytes(&receipt.value)).await;
         let synced = ReceiptBody::from(&receipt);
         match receipt.value {
             CommandResult::Written(written) => Ok((synced, written)),
-            CommandResult::Changed(_) => Err(lost("an answer of another kind")),
+            CommandResult::Changed(_) => Err(answer_lost("an answer of another kind")),
         }
     }
 
     /// Commits one write. The answer has this `status`, or 201 if there is a new document.
-    pub(super) async fn write_one(&self, write: Write, asked: &HttpRequest, status: u16) -> Result<Response, Problem> {
-        let step = BatchWrite { collection: asked.param("collection"), write };
-        let (receipt, mut written) = self.write(vec![step], asked).await?;
+    pub(super) async fn write_one(
+        &self,
+        write: Write,
+        request: &HttpRequest,
+        status: u16,
+    ) -> Result<Response, Problem> {
+        let step = BatchWrite { collection: request.param("collection"), write };
+        let (receipt, mut written) = self.write(vec![step], request).await?;
         let written = written.pop().unwrap_or_default();
         let status = if written.inserted > 0 { 201 } else { status };
         let mut headers = receipt_headers(receipt);
@@ -143,14 +149,14 @@ impl AppState {
     /// Runs a query. A missing result is reported as a timeout.
     pub(super) async fn ask(
         &self,
-        question: StoreQuery,
+        query: StoreQuery,
         level: Consistency,
-        asked: &HttpRequest,
+        request: &HttpRequest,
     ) -> Result<StoreReadResult<QueryAnswer>, Problem> {
-        match self.store.ask(question, level, asked.timeout()?).await? {
-            Some(got) => {
-                worker::move_if_large(worker::answer_bytes(&got.value)).await;
-                Ok(got)
+        match self.store.ask(query, level, request.timeout()?).await? {
+            Some(result) => {
+                worker::move_if_large(worker::answer_bytes(&result.value)).await;
+                Ok(result)
             }
             None => Err(DocumentError::NotDone("nothing was read in time".into()).into()),
         }

@@ -7,7 +7,7 @@ mod proxies;
 mod web_pages;
 
 use super::backend::{StoreBackend, StoreFuture};
-use super::routes::{HttpRoute, NOTHING, ROUTES};
+use super::routes::{HttpRoute, NO_SCHEMA, ROUTES};
 use super::{HttpOptions, HttpServer, openapi};
 use crate::base::id::NodeId;
 use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey, ReplicaStatus};
@@ -166,8 +166,13 @@ fn the_description_has_every_route_of_the_router_and_nothing_else() {
     }
     for route in ROUTES {
         let example = serde_json::from_str::<Value>(route.body);
-        assert_eq!(example.is_ok(), route.takes != NOTHING, "{} has an example if it takes a body", route.name);
-        for name in [route.takes, route.gives].into_iter().filter(|name| *name != NOTHING) {
+        assert_eq!(
+            example.is_ok(),
+            route.request_schema != NO_SCHEMA,
+            "{} has an example if it takes a body",
+            route.name
+        );
+        for name in [route.request_schema, route.response_schema].into_iter().filter(|name| *name != NO_SCHEMA) {
             assert!(described["components"]["schemas"][name].is_object(), "{}: there is no schema {name}", route.name);
         }
     }

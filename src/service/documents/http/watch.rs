@@ -17,9 +17,9 @@
 //! `/v1/watch?state` lists the collections, reads them one after another, and reports the index of the list.
 //! The following changes may therefore repeat data that the state already contained.
 
-use super::feed::{FeedReader, Next, PAGE, QUIET, append_change, append_event, change_events, event};
+use super::feed::{FeedReader, KEEPALIVE_INTERVAL, Next, PAGE, append_change, append_event, change_events, event};
 use super::problem::Problem;
-use super::replies::{answer, append_found, index_headers, strange};
+use super::replies::{answer, append_found, index_headers, unexpected_answer};
 use super::request::HttpRequest;
 use super::state::AppState;
 use super::{replies, watch_token, worker};
@@ -48,36 +48,36 @@ use tokio::sync::oneshot;
 /// Timeout of a query for the state or for older changes.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of chunks to buffer for a slow reader, each at most one page. A full buffer pauses the queries to the store.
-const PIECES: usize = 2;
+const BUFFERED_CHUNKS: usize = 2;
 /// A comment line for idle connections.
-const NOTHING_NEW: &str = ": nothing new\n\n";
+const KEEPALIVE: &str = ": nothing new\n\n";
 
-pub(super) async fn all(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    begin(front, asked, None).await
+pub(super) async fn all(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    begin(app, request, None).await
 }
 
-pub(super) async fn one(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let collection = asked.param("collection");
-    begin(front, asked, Some(collection)).await
+pub(super) async fn one(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let collection = request.param("collection");
+    begin(app, request, Some(collection)).await
 }
 
-pub(super) async fn create_token(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let options = asked.json_or_default()?;
-    let token = watch_token::create(front.options.token.as_ref(), &asked.caller, options, &*front.store).await?;
+pub(super) async fn create_token(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let options = request.json_or_default()?;
+    let token = watch_token::create(app.options.token.as_ref(), &request.caller, options, &*app.store).await?;
     answer(200, HeaderMap::new(), &token)
 }
 
 /// Answers with the changes after an index, without waiting for new ones.
-pub(super) async fn changes(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let after = asked.number("after")?.unwrap_or(0);
+pub(super) async fn changes(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
+    let after = request.number("after")?.unwrap_or(0);
     let watch = WatchQuery { collection: None, after, limit: PAGE };
-    let level = asked.level()?;
-    let got = front.ask(StoreQuery::Changes(watch), level, &asked).await?;
+    let level = request.level()?;
+    let result = app.ask(StoreQuery::Changes(watch), level, &request).await?;
     // At another level, this node may only be behind.
     if level == Consistency::Linearizable {
-        check_position(after, got.applied)?;
+        check_position(after, result.applied)?;
     }
-    match got.value {
+    match result.value {
         QueryAnswer::Watched(DocumentChanges::Changes { changes, through }) => {
             let mut body = b"{\"changes\":[".to_vec();
             for change in &changes {
@@ -85,19 +85,20 @@ pub(super) async fn changes(front: Arc<AppState>, asked: HttpRequest) -> Result<
                 body.push(b',');
             }
             body.pop_if(|last| *last == b',');
-            body.extend_from_slice(format!("],\"index\":{},\"through\":{through}}}", got.applied).as_bytes());
-            Ok(replies::json(200, index_headers(got.applied), body))
+            body.extend_from_slice(format!("],\"index\":{},\"through\":{through}}}", result.applied).as_bytes());
+            Ok(replies::json(200, index_headers(result.applied), body))
         }
         QueryAnswer::Watched(DocumentChanges::Gone { oldest }) => {
             let why = format!("the changes after index {after} are no longer stored");
             let hint = format!("read the documents again, then ask for the changes after index {oldest}");
             Err(Problem::new(StatusCode::GONE, "history", why, hint))
         }
-        _ => Err(strange()),
+        _ => Err(unexpected_answer()),
     }
 }
 
-/// Refuses a position from another history. Its reader would miss all changes up to it.
+/// Refuses a resume index that is ahead of the log, as after a restore. The watch would miss all changes up to that
+/// index.
 fn check_position(after: u64, newest: u64) -> Result<(), Problem> {
     match after > newest {
         true => Err(Problem::bad("token", format!("index {after} is in the future: the newest is {newest}"))),
@@ -105,8 +106,8 @@ fn check_position(after: u64, newest: u64) -> Result<(), Problem> {
     }
 }
 
-struct Stream {
-    front: Arc<AppState>,
+struct WatchStream {
+    app: Arc<AppState>,
     collection: Option<String>,
     filter: Filter,
     key: Option<Arc<AccessKey>>,
@@ -116,7 +117,7 @@ struct Stream {
 }
 
 /// The size of an answer, and its part of the budget for events.
-struct Room {
+struct AnswerMemory {
     bytes: usize,
     reservation: Reservation,
 }
@@ -133,9 +134,9 @@ impl From<Problem> for WatchEnd {
     }
 }
 
-async fn begin(front: Arc<AppState>, asked: HttpRequest, collection: Option<String>) -> Result<Response, Problem> {
-    let is_event_source = asked.headers.get(header::ACCEPT).is_some_and(|accept| accept == EVENT_STREAM);
-    let body = match open(front, asked, collection).await {
+async fn begin(app: Arc<AppState>, request: HttpRequest, collection: Option<String>) -> Result<Response, Problem> {
+    let is_event_source = request.headers.get(header::ACCEPT).is_some_and(|accept| accept == EVENT_STREAM);
+    let body = match open(app, request, collection).await {
         // An `EventSource` gives up after an error status, but reconnects after the end of a stream.
         Err(problem) if is_event_source && problem.status == 503 => event("problem", None, &json!(problem)).into(),
         opened => opened?,
@@ -143,70 +144,70 @@ async fn begin(front: Arc<AppState>, asked: HttpRequest, collection: Option<Stri
     Ok(([(header::CONTENT_TYPE, EVENT_STREAM), (header::CACHE_CONTROL, "no-store")], UNBUFFERED, body).into_response())
 }
 
-async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<String>) -> Result<Body, Problem> {
+async fn open(app: Arc<AppState>, request: HttpRequest, collection: Option<String>) -> Result<Body, Problem> {
     // An expired token must learn nothing, so this check comes first.
-    let end = match asked.query.get(watch_token::PARAMETER) {
-        Some(token) => tokio::time::sleep(watch_token::time_left(token, &*front.store).await?),
+    let end = match request.query.get(watch_token::PARAMETER) {
+        Some(token) => tokio::time::sleep(watch_token::time_left(token, &*app.store).await?),
         None => tokio::time::sleep(Duration::MAX),
     };
-    let Ok(place) = asked.connection.watch(&asked.owner) else {
-        let most = front.options.limits.watches;
+    let Ok(place) = request.connection.watch(&request.owner) else {
+        let most = app.options.limits.watches;
         let why =
             format!("too many watches are open: this node takes {most}, and three quarters of them from one client");
         let hint = "close some, ask another node, or raise http.watches";
         return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "watches", why, hint));
     };
     // The header overrides the query, because a browser reconnects to its first address.
-    let last = asked.headers.get("last-event-id").and_then(|value| value.to_str().ok());
+    let last = request.headers.get("last-event-id").and_then(|value| value.to_str().ok());
     let after = match last {
         Some(token) => match token.parse() {
             Ok(index) => Some(index),
             Err(_) => return Err(Problem::bad("token", format!("'{token}' is not the id of an event"))),
         },
-        None => asked.number("after")?,
+        None => request.number("after")?,
     };
     let parse = |text: &str| text.parse::<Filter>().map_err(|why| Problem::from(StoreError::from(why)));
-    let filter = match asked.query.get("filter") {
+    let filter = match request.query.get("filter") {
         Some(text) if may_have_patterns(text.as_bytes()) => {
-            worker::in_turn(asked.timeout()?, async { parse(text) }).await?
+            worker::with_compiler_permit(request.timeout()?, async { parse(text) }).await?
         }
         Some(text) => parse(text)?,
         None => Filter::default(),
     };
     filter.check_meaning()?;
-    let (state, level) = (asked.flag("state")?, Consistency::Linearizable);
+    let (state, level) = (request.flag("state")?, Consistency::Linearizable);
     // Run the first query before the response starts, so that a failure gets an HTTP error status.
-    let got = front.ask(StoreQuery::Collections, level, &asked).await?;
-    let QueryAnswer::Collections(stats) = got.value else { return Err(strange()) };
+    let result = app.ask(StoreQuery::Collections, level, &request).await?;
+    let QueryAnswer::Collections(stats) = result.value else { return Err(unexpected_answer()) };
     if let Some(name) = &collection
         && after.is_none()
         && !stats.collections.iter().any(|it| it.name == *name)
     {
         return Err(StoreError::NoCollection(name.clone()).into());
     }
-    check_position(after.unwrap_or(0), got.applied)?;
-    // A watch that only reconnects goes on, whatever fields the documents have got since.
+    check_position(after.unwrap_or(0), result.applied)?;
+    // Check the filter's field names only for a new watch. One that reconnects must go on, whatever fields the
+    // documents have by now.
     if let Some(name) = collection.as_ref().filter(|_| after.is_none() && !filter.is_all()) {
-        front
-            .ask(StoreQuery::CheckNames(name.clone(), filter.clone()), Consistency::AtLeast(got.applied), &asked)
+        app.ask(StoreQuery::CheckNames(name.clone(), filter.clone()), Consistency::AtLeast(result.applied), &request)
             .await?;
     }
-    let (out, body) = Channel::<Bytes, Infallible>::new(PIECES);
-    let key = asked.caller.key().cloned().zip(front.options.keys.clone());
+    let (out, body) = Channel::<Bytes, Infallible>::new(BUFFERED_CHUNKS);
+    let key = request.caller.key().cloned().zip(app.options.keys.clone());
     let key_ends = async move {
         let Some((key, checker)) = key else { return std::future::pending().await };
         checker.ended(&key).await
     };
-    let (feed, (mut reader, is_read)) = (front.feeds.join(&collection, got.applied), oneshot::channel::<()>());
-    let (key, owner) = (asked.caller.key().cloned(), asked.owner.clone());
-    let mut stream = Stream { front, collection, filter, key, out, owner, feed };
-    let from = if state && after.is_none() { None } else { Some(after.unwrap_or(got.applied)) };
+    let (feed, (mut reader, is_read)) = (app.feeds.join(&collection, result.applied), oneshot::channel::<()>());
+    let (key, owner) = (request.caller.key().cloned(), request.owner.clone());
+    let mut stream = WatchStream { app, collection, filter, key, out, owner, feed };
+    let from = if state && after.is_none() { None } else { Some(after.unwrap_or(result.applied)) };
     tokio::spawn(async move {
         if let (None, Some(now)) = (after, from) {
             // Without an id, a reader that reconnects before the first change would miss changes.
             let _ = stream.send("through", Some(now), &json!({ "index": now })).await; // `run` notices a failure
         }
-        let mut stopping = stream.front.stopping.clone();
+        let mut stopping = stream.app.stopping.clone();
         let ended = tokio::select! {
             ended = stream.run(from) => ended,
             () = end => WatchEnd::Problem(AccessError::ExpiredWatchToken.into()),
@@ -221,63 +222,68 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
     Ok(Body::new(keep_until_sent((place, is_read), body)))
 }
 
-impl Stream {
+impl WatchStream {
     async fn run(&mut self, from: Option<u64>) -> WatchEnd {
         let mut after = from;
         loop {
-            let told = match after {
+            let sent = match after {
                 None => self.state().await.map(Some),
                 Some(index) => self.changes(index).await,
             };
-            match told {
+            match sent {
                 Ok(next) => after = next,
                 Err(end) => return end,
             }
         }
     }
 
-    async fn piece(&mut self, piece: impl Into<Bytes>) -> Result<(), WatchEnd> {
-        self.out.send_data(piece.into()).await.map_err(|_| WatchEnd::Closed)
+    async fn chunk(&mut self, chunk: impl Into<Bytes>) -> Result<(), WatchEnd> {
+        self.out.send_data(chunk.into()).await.map_err(|_| WatchEnd::Closed)
     }
 
     async fn send(&mut self, name: &str, id: Option<u64>, data: &Value) -> Result<(), WatchEnd> {
-        self.piece(event(name, id, data)).await
+        self.chunk(event(name, id, data)).await
     }
 
     /// Sends the events that `render` makes of an answer. A large answer is rendered on a worker thread.
     async fn send_answer(
         &mut self,
-        room: Room,
+        memory: AnswerMemory,
         render: impl FnOnce() -> Vec<u8> + Send + 'static,
     ) -> Result<(), WatchEnd> {
-        let piece = worker::run(async move {
-            let Room { bytes, reservation } = room;
+        let chunk = worker::run(async move {
+            let AnswerMemory { bytes, reservation } = memory;
             worker::move_if_large(bytes).await;
             Ok(reservation.attach(render().into()))
         });
-        let piece = piece.await?;
-        // After a pause of the process, new changes can come before the next regular check of the key.
-        if let Some((key, checker)) = self.key.as_ref().zip(self.front.options.keys.as_ref()) {
+        let chunk = chunk.await?;
+        // If the process was paused, new changes can be ready before the periodic check has noticed the key's removal.
+        if let Some((key, checker)) = self.key.as_ref().zip(self.app.options.keys.as_ref()) {
             checker.confirm(key, false).await.map_err(Problem::from)?;
         }
-        self.piece(piece).await
+        self.chunk(chunk).await
     }
 
-    /// Returns the applied index and the answer, as soon as the budget for events has room for the answer.
-    async fn ask(&mut self, question: StoreQuery, level: Consistency) -> Result<(u64, QueryAnswer, Room), WatchEnd> {
-        let (front, owner, mut reservation) = (self.front.clone(), self.owner.clone(), Reservation::default());
+    /// Runs a query. Returns the applied index and the answer once the answer's memory is reserved in the budget for
+    /// events.
+    async fn ask(
+        &mut self,
+        query: StoreQuery,
+        level: Consistency,
+    ) -> Result<(u64, QueryAnswer, AnswerMemory), WatchEnd> {
+        let (app, owner, mut reservation) = (self.app.clone(), self.owner.clone(), Reservation::default());
         loop {
-            let turn = self.keep_alive(front.turns.catching_up.take(&owner)).await?;
-            let got = front.store.ask(question.clone(), level, QUERY_TIMEOUT).await.map_err(Problem::from)?;
-            let got = got.ok_or_else(strange)?;
-            let bytes = worker::answer_bytes(&got.value);
+            let turn = self.keep_alive(app.turns.catching_up.take(&owner)).await?;
+            let result = app.store.ask(query.clone(), level, QUERY_TIMEOUT).await.map_err(Problem::from)?;
+            let result = result.ok_or_else(unexpected_answer)?;
+            let bytes = worker::answer_bytes(&result.value);
             let fits = reservation.covers(bytes);
-            if let Some(reservation) = fits.then_some(reservation).or_else(|| front.budgets.events.try_reserve(bytes)) {
-                return Ok((got.applied, got.value, Room { bytes, reservation }));
+            if let Some(reservation) = fits.then_some(reservation).or_else(|| app.budgets.events.try_reserve(bytes)) {
+                return Ok((result.applied, result.value, AnswerMemory { bytes, reservation }));
             }
-            // A waiting watch must hold no documents, so the query runs again.
-            drop((got, turn));
-            reservation = self.keep_alive(front.budgets.events.reserve(bytes)).await?;
+            // A watch must not hold documents while it waits for memory, so drop the answer and run the query again.
+            drop((result, turn));
+            reservation = self.keep_alive(app.budgets.events.reserve(bytes)).await?;
         }
     }
 
@@ -285,17 +291,17 @@ impl Stream {
     async fn keep_alive<T>(&mut self, future: impl Future<Output = T>) -> Result<T, WatchEnd> {
         let mut future = std::pin::pin!(future);
         loop {
-            match tokio::time::timeout(QUIET, &mut future).await {
+            match tokio::time::timeout(KEEPALIVE_INTERVAL, &mut future).await {
                 Ok(value) => return Ok(value),
-                Err(_) => self.piece(NOTHING_NEW).await?,
+                Err(_) => self.chunk(KEEPALIVE).await?,
             }
         }
     }
 
     /// Sends all documents page by page, followed by the index of that state.
     async fn state(&mut self) -> Result<u64, WatchEnd> {
-        let asked = self.ask(StoreQuery::Collections, Consistency::Linearizable).await?;
-        let (start, QueryAnswer::Collections(stats), _) = asked else { return Err(strange().into()) };
+        let answered = self.ask(StoreQuery::Collections, Consistency::Linearizable).await?;
+        let (start, QueryAnswer::Collections(stats), _) = answered else { return Err(unexpected_answer().into()) };
         let names: Vec<String> = match &self.collection {
             Some(name) => vec![name.clone()],
             None => stats.collections.into_iter().map(|it| it.name).collect(),
@@ -304,11 +310,13 @@ impl Stream {
         for name in &names {
             let mut find = Find { filter: self.filter.clone(), limit: PAGE, ..Find::default() }.max_examined(u64::MAX);
             loop {
-                let asked = self.ask(StoreQuery::Find(name.clone(), find.clone()), Consistency::AtLeast(start)).await?;
-                let (_, QueryAnswer::Page(page), room) = asked else { return Err(strange().into()) };
+                let answered =
+                    self.ask(StoreQuery::Find(name.clone(), find.clone()), Consistency::AtLeast(start)).await?;
+                let (_, QueryAnswer::Page(page), memory) = answered else { return Err(unexpected_answer().into()) };
                 let (collection, documents) = (Value::from(name.as_str()), page.documents);
-                self.send_answer(room, move || document_events(&collection, &documents)).await?;
-                // A watch of all collections needs each change since their list, which lacks the newer ones.
+                self.send_answer(memory, move || document_events(&collection, &documents)).await?;
+                // A watch of all collections resumes at the index at which they were listed. Otherwise it would miss
+                // the changes of collections that were created since.
                 index = if self.collection.is_some() { page.at } else { start };
                 match page.cursor {
                     Some(cursor) => find.cursor = Some(cursor),
@@ -325,22 +333,22 @@ impl Stream {
     async fn changes(&mut self, after: u64) -> Result<Option<u64>, WatchEnd> {
         let pages = match self.feed.next(after).await? {
             Next::Pages(pages) => pages,
-            Next::Quiet => return self.piece(NOTHING_NEW).await.map(|()| Some(after)),
+            Next::Quiet => return self.chunk(KEEPALIVE).await.map(|()| Some(after)),
             Next::Behind => return self.older_changes(after).await,
         };
-        let (front, through) = (self.front.clone(), pages.last().map(|page| page.through()));
+        let (app, through) = (self.app.clone(), pages.last().map(|page| page.through()));
         let bytes = pages.iter().map(|page| page.bytes()).sum();
-        let reservation = self.keep_alive(front.budgets.events.reserve(bytes)).await?;
+        let reservation = self.keep_alive(app.budgets.events.reserve(bytes)).await?;
         let render = move |filter: &Filter| {
             let mut events = Vec::with_capacity(bytes);
             pages.iter().for_each(|page| page.append_events(&mut events, after, filter));
             events
         };
-        self.send_changes(Room { bytes, reservation }, render).await?;
+        self.send_changes(AnswerMemory { bytes, reservation }, render).await?;
         Ok(through)
     }
 
-    /// Like [`Stream::changes`], for changes that the feed does not have.
+    /// Like [`WatchStream::changes`], for changes that the feed does not have.
     async fn older_changes(&mut self, after: u64) -> Result<Option<u64>, WatchEnd> {
         let watch = WatchQuery { collection: self.collection.clone(), after, limit: PAGE };
         match self.ask(StoreQuery::Changes(watch), Consistency::Stale).await? {
@@ -348,34 +356,34 @@ impl Stream {
                 self.send("gone", None, &json!({ "after": after, "oldest": oldest })).await?;
                 Ok(None)
             }
-            (_, QueryAnswer::Watched(DocumentChanges::Changes { changes, through }), room) => {
-                self.send_changes(room, move |filter| change_events(&changes, through, filter)).await?;
+            (_, QueryAnswer::Watched(DocumentChanges::Changes { changes, through }), memory) => {
+                self.send_changes(memory, move |filter| change_events(&changes, through, filter)).await?;
                 Ok(Some(through))
             }
-            _ => Err(strange().into()),
+            _ => Err(unexpected_answer().into()),
         }
     }
 
     /// Sends the events that `render` makes with the watch's filter.
     async fn send_changes(
         &mut self,
-        room: Room,
+        memory: AnswerMemory,
         render: impl FnOnce(&Filter) -> Vec<u8> + Send + 'static,
     ) -> Result<(), WatchEnd> {
-        let (front, filter) = (self.front.clone(), self.filter.clone());
-        let work = filter.cost().of_text(room.bytes);
+        let (app, filter) = (self.app.clone(), self.filter.clone());
+        let work = filter.cost().of_text(memory.bytes);
         if work > QUERY_BYTES_MAX {
             return Err(Problem::from(StoreError::Work { max: QUERY_BYTES_MAX }).into());
         }
-        let parsed = match !filter.is_all() && room.bytes > SendBudget::ORDINARY_BYTES_MAX {
-            true => self.keep_alive(front.budgets.parsed.reserve(room.bytes)).await?,
+        let parsed = match !filter.is_all() && memory.bytes > SendBudget::ORDINARY_BYTES_MAX {
+            true => self.keep_alive(app.budgets.parsed.reserve(memory.bytes)).await?,
             false => Reservation::default(),
         };
         let render = move || {
             let _parsed = parsed;
             render(&filter)
         };
-        self.send_answer(Room { bytes: work as usize, ..room }, render).await
+        self.send_answer(AnswerMemory { bytes: work as usize, ..memory }, render).await
     }
 }
 

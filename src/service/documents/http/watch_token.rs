@@ -1,10 +1,11 @@
-//! Tokens that may stand in an address, because a browser's `EventSource` cannot send headers.
+//! Tokens that may appear in a URL, because a browser's `EventSource` cannot send headers.
 //!
-//! A watch token is `END.SIGNATURE`. The bearer token signs the end and the path of the watch. Nothing is stored, so
-//! each node with the same bearer token accepts the watch token, also after a restart. The end is in the
+//! A watch token is `EXPIRY.SIGNATURE`. The bearer token signs the expiry time and the path of the watch. Nothing is
+//! stored, so each node with the same bearer token accepts the watch token, also after a restart. The expiry is in the
 //! cluster's time, so a node with a wrong clock neither shortens nor extends a token.
 //!
-//! An access key signs its own watch tokens, `END.SIGNATURE.NAME`. They have its rights, and end with it.
+//! An access key signs its own watch tokens, `EXPIRY.SIGNATURE.NAME`. They have the key's rights, and end when it is
+//! removed.
 
 use super::backend::StoreBackend;
 use super::client::segment;
@@ -36,7 +37,7 @@ pub(super) struct WatchTokenOptions {
     expire_after_ms: Option<u64>,
 }
 
-/// Returns a new token, with its path and its end.
+/// Returns a new token, with its path and its expiry time.
 pub(super) async fn create(
     bearer: Option<&BearerToken>,
     caller: &Caller,
@@ -60,12 +61,12 @@ pub(super) async fn create(
     Ok(json!({ "token": token, "path": format!("{path}?{PARAMETER}={token}"), "expires_at_ms": end_ms }))
 }
 
-/// Checks whether `uri` is a watch with a rightly signed token. The watch checks the token's end, with [`time_left`].
+/// Checks that `uri` is a watch with a correctly signed token. The watch itself checks the expiry, with [`time_left`].
 pub(super) async fn admit(bearer: &BearerToken, keys: Option<&KeyChecker>, uri: &Uri) -> Result<Caller, AccessError> {
     let mut pairs = uri.query().unwrap_or_default().split('&');
     let token = pairs.find_map(|pair| pair.strip_prefix(PARAMETER)?.strip_prefix('=')).ok_or(AccessError::NoToken)?;
     let (end_ms, given) = parts(token).ok_or(AccessError::WrongWatchToken)?;
-    // The end of the path is not enough: a document or a collection may have the name "watch".
+    // Match the whole path, because a document or a collection may have the name "watch".
     let segments: Vec<_> = uri.path().split('/').collect();
     let is_watch = matches!(segments[..], ["", "v1", "watch"] | ["", "v1", "collections", _, "watch"]);
     let is_signed = |signer: &BearerToken, given: &str| {

@@ -80,17 +80,18 @@ pub(super) fn result_bytes(result: &CommandResult) -> usize {
     writes.iter().flat_map(|write| &write.document).map(Document::len).sum()
 }
 
-/// Runs a handler on a worker thread, when it is its turn to compile. For use inside [`run`].
-pub(super) async fn in_turn<T>(
-    patience: Duration,
+/// Runs a handler whose request has regular expressions, on a worker thread and with the permit of [`COMPILER`]. Even a
+/// short pattern can take a fifth of a second to compile. For use inside [`run`].
+pub(super) async fn with_compiler_permit<T>(
+    time_limit: Duration,
     handler: impl Future<Output = Result<T, Problem>>,
 ) -> Result<T, Problem> {
-    let waited = tokio::time::timeout(patience, COMPILER.acquire()).await;
+    let waited = tokio::time::timeout(time_limit, COMPILER.acquire()).await;
     let mut turn = Some(waited.map_err(|_| DocumentError::Overloaded("too many patterns wait to be compiled".into()))?);
     move_if_large(usize::MAX).await;
     let mut handler = pin!(handler);
     poll_fn(|cx| {
-        // A handler parses its filters before it first waits, so the turn ends with the first poll.
+        // A handler parses its filters before it first waits, so the permit is released after the first poll.
         let _turn = turn.take();
         handler.as_mut().poll(cx)
     })
@@ -103,10 +104,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_compiles_on_a_worker_and_waits_for_the_store_without_its_turn() {
-        let (patience, server) = (Duration::from_secs(600), std::thread::current().id());
-        let inner = async move { in_turn(patience, async { Ok(std::thread::current().id()) }).await };
+        let (time_limit, server) = (Duration::from_secs(600), std::thread::current().id());
+        let inner = async move { with_compiler_permit(time_limit, async { Ok(std::thread::current().id()) }).await };
         let compiled_on = run(async move {
-            in_turn(patience, async {
+            with_compiler_permit(time_limit, async {
                 tokio::task::yield_now().await;
                 inner.await
             })

@@ -13,12 +13,12 @@ use std::time::Duration;
 /// Connect timeout for each address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// A connection that carries one request at a time.
 pub(super) struct Connection {
     endpoint: Endpoint,
     peer: SocketAddr,
     stream: BufReader<Box<dyn BlockingStream>>,
-    /// The same socket, below TLS.
+    /// A second handle to the socket of `stream`, for changing its mode below TLS.
     socket: TcpStream,
     /// The session of this connection, from its first write on.
     session: Option<u64>,
@@ -38,14 +38,14 @@ impl Connection {
         let unreachable = |error: io::Error| ClientError::Unreachable(format!("{endpoint}: {error}"));
         let addresses = endpoints.order_ips(endpoint.address().to_socket_addrs().map_err(unreachable)?);
         let mut chosen = *addresses.last().ok_or_else(|| unreachable(ErrorKind::NotFound.into()))?;
-        // A paused or removed node accepts connections. The test needs one of its own, because a gateway chooses the
-        // node by the first request.
+        // A paused or removed node still accepts connections, so each IP address of the name is pinged first. The ping
+        // needs a connection of its own, because a gateway chooses the node by a connection's first request.
         for &address in addresses.iter().filter(|_| addresses.len() > 1) {
             let connection = Self::open_at(endpoint, address, token, timeout.min(CONNECT_TIMEOUT));
             match connection.and_then(|mut connection| connection.ask(&RingRequest::Ping)) {
                 Ok(_) => return Self::open_at(endpoint, address, token, timeout),
                 Err(ClientError::Unreachable(_) | ClientError::Broken { .. }) => {}
-                // If no node serves, a refusal tells the user more than silence.
+                // If no address passes, use one that has refused: its reason tells the user more than a timeout.
                 Err(_) => chosen = address,
             }
         }
@@ -83,7 +83,7 @@ impl Connection {
         socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
         socket.set_read_timeout(timeout)?;
         socket.set_write_timeout(timeout)?;
-        // The kernel takes a few more bytes after each timeout of a write, although the node takes none.
+        // The write timeout alone does not detect a stalled node, because the kernel keeps accepting a few more bytes.
         #[cfg(target_os = "linux")]
         let _ = socket2::SockRef::from(&socket).set_tcp_user_timeout(timeout); // it refuses more than 24 days
         let stream = BufReader::with_capacity(BLOCK_BYTES / 8, endpoint.prepare(socket.try_clone()?)?);
@@ -105,12 +105,12 @@ impl Connection {
         }
         // The standard library keys its hashers with the system's randomness.
         let session = RandomState::new().hash_one(());
-        self.ask_about_session(JsonRequest::Session(session))?;
+        self.session_request(JsonRequest::Session(session))?;
         Ok(*self.session.insert(session))
     }
 
     /// Begins or ends a session. Succeeds also at a node of version 0.3, which has no sessions.
-    pub(super) fn ask_about_session(&mut self, request: JsonRequest) -> Result<(), ClientError> {
+    pub(super) fn session_request(&mut self, request: JsonRequest) -> Result<(), ClientError> {
         match self.ask(&RingRequest::Json(request)).map(|lines| lines.concat()) {
             Ok(line) if line != OK => Err(ClientError::Unexpected(line.chars().take(100).collect())),
             Err(ClientError::Refused(refusal)) if refusal.is_unknown_json() => Ok(()),
@@ -118,29 +118,29 @@ impl Connection {
         }
     }
 
-    pub(super) fn say(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         let stream = self.stream.get_mut();
         stream.write_all(bytes).and_then(|()| stream.flush()).map_err(timed_out)
     }
 
-    /// Returns whether the other side has sent something, or has closed. Never waits.
-    pub(super) fn has_spoken(&mut self) -> bool {
-        let looked = self.socket.set_nonblocking(true).and_then(|()| self.stream.fill_buf().map(drop));
-        let is_silent = looked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+    /// Returns whether the peer has sent something, or has closed the connection. Never waits.
+    pub(super) fn is_readable(&mut self) -> bool {
+        let peeked = self.socket.set_nonblocking(true).and_then(|()| self.stream.fill_buf().map(drop));
+        let is_silent = peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
         self.socket.set_nonblocking(false).is_err() || !is_silent
     }
 
     /// Sends a request without a body, and reads the lines of its reply.
     pub(super) fn ask(&mut self, request: &RingRequest) -> Result<Vec<String>, ClientError> {
-        self.say(format!("{request}\n").as_bytes()).map_err(|error| broken(request, false, &self.endpoint, error))?;
+        self.send(format!("{request}\n").as_bytes()).map_err(|error| broken(request, false, &self.endpoint, error))?;
         self.reply(request, true)
     }
 
-    /// Reads the lines of a reply. `is_whole` says whether all of the request was sent.
-    pub(super) fn reply(&mut self, request: &RingRequest, is_whole: bool) -> Result<Vec<String>, ClientError> {
+    /// Reads the lines of a reply. `is_fully_sent` says whether all of the request was sent.
+    pub(super) fn reply(&mut self, request: &RingRequest, is_fully_sent: bool) -> Result<Vec<String>, ClientError> {
         let mut reply = ReplyLines::to(request);
         loop {
-            let line = self.line().map_err(|error| broken(request, is_whole, &self.endpoint, error))?;
+            let line = self.line().map_err(|error| broken(request, is_fully_sent, &self.endpoint, error))?;
             if let Some(lines) = reply.add(line)? {
                 return Ok(lines);
             }

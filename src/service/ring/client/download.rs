@@ -28,20 +28,25 @@ impl RangeReader {
             return Ok(0);
         }
         self.pool.clone().retry(|| {
-            let (is_asked, taken) = (self.connection.is_some(), self.connection.take());
+            let (is_requested, taken) = (self.connection.is_some(), self.connection.take());
             let mut connection = taken.map_or_else(|| self.pool.take(), Ok)?;
-            let read = self.attempt(&mut connection, is_asked, block);
+            let read = self.attempt(&mut connection, is_requested, block);
             match &read {
                 Ok(_) if self.position.left() > 0 => self.connection = Some(connection),
-                read => self.pool.give_back(connection, read.as_ref().err()),
+                read => self.pool.release(connection, read.as_ref().err()),
             }
             read
         })
     }
 
-    fn attempt(&mut self, connection: &mut Connection, is_asked: bool, block: &mut [u8]) -> Result<usize, ClientError> {
-        if !is_asked {
-            let reply = connection.ask(&self.pool.reading(self.position.request()));
+    fn attempt(
+        &mut self,
+        connection: &mut Connection,
+        is_requested: bool,
+        block: &mut [u8],
+    ) -> Result<usize, ClientError> {
+        if !is_requested {
+            let reply = connection.ask(&self.pool.with_consistency(self.position.request()));
             self.position.accept(&reply.map_err(|error| self.position.explain(error))?)?;
         }
         let most = self.position.left().min(block.len() as u64) as usize;
@@ -63,7 +68,7 @@ pub struct Download {
 }
 
 impl Download {
-    /// Continues behind the bytes that `hash` has taken.
+    /// Starts after the bytes that `hash` has been fed already.
     pub(super) fn new(pool: Arc<Pool>, name: FileName, stat: FileStat, hash: blake3::Hasher) -> Self {
         let rest = (hash.count(), stat.size.saturating_sub(hash.count()));
         Download { range: RangeReader::new(pool, ReadPosition::new(name, rest, Some(stat.version))), stat, hash }

@@ -79,7 +79,7 @@ impl Client {
     }
 
     fn with(self, change: impl FnOnce(&mut Settings)) -> Self {
-        Client(Arc::new(self.0.changed(change)))
+        Client(Arc::new(self.0.reconfigured(change)))
     }
 
     /// Sets the token that the ring requires of its clients. Without TLS, it is sent unencrypted.
@@ -134,7 +134,7 @@ impl Client {
         options: PushOptions,
         labels: &Labels,
     ) -> Result<PushReceipt, ClientError> {
-        upload::push(&self.0, &checked(name)?, input, (options, labels))
+        upload::push(&self.0, &parse_name(name)?, input, (options, labels))
     }
 
     /// Reads a whole file into memory, and checks its hash.
@@ -154,7 +154,8 @@ impl Client {
     /// As for [`pull`](Client::pull). An offset behind the end has the code `Range`.
     pub fn pull_range(&self, name: &str, offset: u64, length: u64) -> Result<Vec<u8>, ClientError> {
         unchanged(|| {
-            let mut range = RangeReader::new(self.0.clone(), ReadPosition::new(checked(name)?, (offset, length), None));
+            let mut range =
+                RangeReader::new(self.0.clone(), ReadPosition::new(parse_name(name)?, (offset, length), None));
             read_all(length, |block| range.next(block))
         })
     }
@@ -164,7 +165,7 @@ impl Client {
     /// # Errors
     /// There is no such file, or too few nodes answer.
     pub fn open(&self, name: &str) -> Result<Download, ClientError> {
-        Ok(self.resume(checked(name)?, self.stat(name)?, blake3::Hasher::new()))
+        Ok(self.resume(parse_name(name)?, self.stat(name)?, blake3::Hasher::new()))
     }
 
     /// Reads size, hash and version of a file.
@@ -172,18 +173,18 @@ impl Client {
     /// # Errors
     /// There is no such file, or too few nodes answer.
     pub fn stat(&self, name: &str) -> Result<FileStat, ClientError> {
-        FileStat::read(&self.read(RingRequest::Stat(checked(name)?))?.concat())
+        FileStat::read(&self.read(RingRequest::Stat(parse_name(name)?))?.concat())
     }
 
     /// Iterates over all files whose names start with `prefix`, in the order of their bytes. It reads 1,000 rows at a
     /// time, so it may miss files that change meanwhile. An error is the last item.
     pub fn list(&self, prefix: &str) -> impl Iterator<Item = Result<FileRow, ClientError>> + Send + use<> {
-        self.entries(prefix, "", false).filter_map(only_file)
+        self.entries(prefix, "", false).filter_map(file_row)
     }
 
     /// Like [`list`](Client::list), for the deleted files that can still be brought back.
     pub fn list_deleted(&self, prefix: &str) -> impl Iterator<Item = Result<FileRow, ClientError>> + Send + use<> {
-        self.deleted_entries(prefix, "").filter_map(only_file)
+        self.deleted_entries(prefix, "").filter_map(file_row)
     }
 
     /// Like [`list`](Client::list), for the files and folders directly in a folder such as `photos/2026`. The empty name is
@@ -197,7 +198,7 @@ impl Client {
     /// # Errors
     /// The file does not exist. For other errors, see [`ClientError::effect`].
     pub fn delete(&self, name: &str) -> Result<u64, ClientError> {
-        version(&self.ask(&RingRequest::Delete(checked(name)?))?.concat())
+        version(&self.ask(&RingRequest::Delete(parse_name(name)?))?.concat())
     }
 
     /// Deletes a file only if it has the `expected` version. The check and the deletion are one step.
@@ -205,7 +206,7 @@ impl Client {
     /// # Errors
     /// The code is `Conflict` if the file has another version or is gone. For other errors, see [`ClientError::effect`].
     pub fn delete_if_version(&self, name: &str, expected: u64) -> Result<u64, ClientError> {
-        version(&self.ask(&RingRequest::DeleteIf { version: expected, name: checked(name)? })?.concat())
+        version(&self.ask(&RingRequest::DeleteIf { version: expected, name: parse_name(name)? })?.concat())
     }
 
     /// Brings back a deleted file, and returns its new version. Unlike [`undo`](Client::undo), it never replaces a file.
@@ -214,7 +215,7 @@ impl Client {
     /// The code is `Conflict` if the file exists, or if the time for undo is over. For
     /// other errors, see [`ClientError::effect`].
     pub fn undelete(&self, name: &str) -> Result<u64, ClientError> {
-        version(&self.ask(&RingRequest::Undelete(checked(name)?))?.concat())
+        version(&self.ask(&RingRequest::Undelete(parse_name(name)?))?.concat())
     }
 
     /// Brings back a deleted file, or else the last different content, and returns its new version. A second undo of a
@@ -223,7 +224,7 @@ impl Client {
     /// # Errors
     /// The time for undo is over; by default, it is 10 minutes. For other errors, see [`ClientError::effect`].
     pub fn undo(&self, name: &str) -> Result<u64, ClientError> {
-        version(&self.ask(&RingRequest::Undo(checked(name)?))?.concat())
+        version(&self.ask(&RingRequest::Undo(parse_name(name)?))?.concat())
     }
 
     /// Lets a read fail at once if a part has no copy that answers.
@@ -236,7 +237,7 @@ impl Client {
     pub(crate) fn ask_once(&self, request: &RingRequest) -> Result<Vec<String>, ClientError> {
         match request.changes_file() {
             true => self.0.write(|connection| connection.ask(request)),
-            false => self.0.with(|connection| connection.ask(request)),
+            false => self.0.with_connection(|connection| connection.ask(request)),
         }
     }
 
@@ -247,10 +248,10 @@ impl Client {
 
     /// Like [`Client::ask`], for a request that reads files.
     pub(crate) fn read(&self, request: RingRequest) -> Result<Vec<String>, ClientError> {
-        self.ask(&self.0.reading(request))
+        self.ask(&self.0.with_consistency(request))
     }
 
-    /// Iterates over the entries behind the name `after`.
+    /// Iterates over the entries whose names sort after `after`.
     pub(crate) fn entries(
         &self,
         prefix: &str,
@@ -261,7 +262,7 @@ impl Client {
         Listing::new(self.0.clone(), RingRequest::ListPage, first)
     }
 
-    /// Iterates over the deleted files behind the name `after`.
+    /// Iterates over the deleted files whose names sort after `after`.
     pub(crate) fn deleted_entries(
         &self,
         prefix: &str,
@@ -274,10 +275,11 @@ impl Client {
     /// Waits until each write with an unknown outcome has been done, or never will be. Later reads show which.
     #[cfg(feature = "cli")]
     pub(crate) fn settle_writes(&self) -> Result<(), ClientError> {
-        self.0.retry(|| self.0.end_unanswered())
+        self.0.retry(|| self.0.end_unresolved_sessions())
     }
 
-    /// Keeps the nodes from repeating writes of a file or a folder for clients that have gone. Changes no file.
+    /// Stops the nodes from proposing again any write to a file or folder whose client has disconnected. Changes no
+    /// file.
     #[cfg(feature = "cli")]
     pub(crate) fn barrier(&self, barrier: crate::service::ring::catalog::Barrier) -> Result<(), ClientError> {
         use crate::base::error::Effect;
@@ -288,7 +290,7 @@ impl Client {
             Err(error) if error.is_temporary() && error.effect() == Effect::Unknown => {
                 Err(ClientError::Unreachable("no majority of the nodes answers".into()))
             }
-            // This client may not write there.
+            // This client has no right to write there, so it cannot set a barrier either.
             Err(error) if error.code() == Some(ErrorCode::Auth) => Ok(()),
             answer => answer.map(drop),
         })
@@ -300,13 +302,13 @@ impl Client {
         self.ask_once(&RingRequest::Copies).ok()?.concat().strip_prefix("OK wanted=")?.parse().ok()
     }
 
-    /// Returns a reader of the rest of a file whose start `hash` has taken.
+    /// Resumes a download. `hash` has been fed the bytes that the caller already has.
     pub(crate) fn resume(&self, name: FileName, stat: FileStat, hash: blake3::Hasher) -> Download {
         Download::new(self.0.clone(), name, stat, hash)
     }
 }
 
-/// Returns the start of the names of all files in a folder.
+/// Returns the prefix that the names of all files in a folder share.
 pub(crate) fn prefix_of(folder: &str) -> String {
     match folder {
         "" | "/" | "." | "./" => String::new(),
@@ -321,18 +323,19 @@ pub(crate) fn unchanged<T>(read: impl FnMut() -> Result<T, ClientError>) -> Resu
     attempts.find(|it| !matches!(it, Err(ClientError::Changed))).unwrap_or(Err(ClientError::Changed))
 }
 
-fn only_file(entry: Result<FolderEntry, ClientError>) -> Option<Result<FileRow, ClientError>> {
+fn file_row(entry: Result<FolderEntry, ClientError>) -> Option<Result<FileRow, ClientError>> {
     match entry {
         Ok(FolderEntry::File(row)) => Some(Ok(row)),
         entry => entry.err().map(Err),
     }
 }
 
-fn checked(name: &str) -> Result<FileName, ClientError> {
+fn parse_name(name: &str) -> Result<FileName, ClientError> {
     Ok(FileName::from_bytes(name.as_bytes())?)
 }
 
-/// Collects at most `bytes_max`. The memory grows with the bytes that arrive, whatever size a server claims.
+/// Reads until `next` returns 0. `bytes_max` only sizes the buffer: the result grows with the bytes that arrive,
+/// whatever size a server claims.
 fn read_all(
     bytes_max: u64,
     mut next: impl FnMut(&mut [u8]) -> Result<usize, ClientError>,
@@ -350,7 +353,7 @@ impl fmt::Debug for Client {
     }
 }
 
-/// The entries of a list, from its first page on. An error is the last item.
+/// Iterates over a list, and requests it page by page. An error is the last item.
 struct Listing {
     pool: Arc<Pool>,
     verb: fn(ListRequest) -> RingRequest,
@@ -364,8 +367,9 @@ impl Listing {
     }
 
     fn read_page(&mut self, list: ListRequest) -> Result<(), ClientError> {
-        let request = self.pool.reading((self.verb)(list.clone()));
-        let page = ListPage::read(&self.pool.retry(|| self.pool.with(|connection| connection.ask(&request)))?)?;
+        let request = self.pool.with_consistency((self.verb)(list.clone()));
+        let page =
+            ListPage::read(&self.pool.retry(|| self.pool.with_connection(|connection| connection.ask(&request)))?)?;
         (self.entries, self.next) = (page.entries.into_iter(), page.after.map(|after| ListRequest { after, ..list }));
         Ok(())
     }

@@ -28,19 +28,19 @@ pub(super) struct Settings {
     pub(super) waits_for_parts: bool,
 }
 
-/// See the module. All clones of a client share one.
+/// The connections and the write order of a client. All clones of the client share one pool.
 pub(super) struct Pool {
     settings: Settings,
     /// The lock is never held during a request.
     state: Mutex<State>,
     /// The [sessions](crate::service::ring::text::json#sessions) whose last write has an unknown outcome. No write begins
     /// before they have ended, so there are no more of them than concurrent writes.
-    unanswered: Arc<Mutex<BTreeSet<u64>>>,
+    unresolved: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 struct State {
     endpoints: Endpoints,
-    /// The order in which they are tried; `None` until pings have decided it.
+    /// The result of [`Pool::order`]. `None` at first and after a failure, so that the nodes are pinged again.
     order: Option<Vec<Endpoint>>,
     idle: Vec<(Connection, Instant)>,
 }
@@ -48,14 +48,14 @@ struct State {
 impl Pool {
     pub(super) fn new(settings: Settings) -> Self {
         let state = State { endpoints: settings.endpoints.clone(), order: None, idle: Vec::new() };
-        Pool { settings, state: Mutex::new(state), unanswered: Arc::default() }
+        Pool { settings, state: Mutex::new(state), unresolved: Arc::default() }
     }
 
     /// Returns a pool with other settings. Its writes keep their order with the writes of this one.
-    pub(super) fn changed(&self, change: impl FnOnce(&mut Settings)) -> Self {
+    pub(super) fn reconfigured(&self, change: impl FnOnce(&mut Settings)) -> Self {
         let mut settings = self.settings.clone();
         change(&mut settings);
-        Pool { unanswered: self.unanswered.clone(), ..Pool::new(settings) }
+        Pool { unresolved: self.unresolved.clone(), ..Pool::new(settings) }
     }
 
     pub(super) fn settings(&self) -> &Settings {
@@ -67,12 +67,12 @@ impl Pool {
     }
 
     /// Marks a request that reads files as stale, if the client accepts that.
-    pub(super) fn reading(&self, request: RingRequest) -> RingRequest {
+    pub(super) fn with_consistency(&self, request: RingRequest) -> RingRequest {
         if self.settings.is_stale { RingRequest::Stale(Box::new(request)) } else { request }
     }
 
-    /// Repeats `attempt` after temporary errors without an effect, until the timeout has passed. The time counts from the
-    /// first error, because a stalled connection has used up as much.
+    /// Repeats `attempt` after temporary errors that had no effect, until the timeout has passed. The time counts from
+    /// the first error, because a stalled connection needs a whole timeout to produce that error.
     pub(super) fn retry<T>(&self, mut attempt: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
         let mut first_error = None;
         loop {
@@ -90,27 +90,27 @@ impl Pool {
     }
 
     /// Runs one request on a connection to any node.
-    pub(super) fn with<T>(
+    pub(super) fn with_connection<T>(
         &self,
-        talk: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
+        exchange: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let mut connection = self.take()?;
-        let result = talk(&mut connection);
-        self.give_back(connection, result.as_ref().err());
+        let result = exchange(&mut connection);
+        self.release(connection, result.as_ref().err());
         result
     }
 
-    /// Like [`Pool::with`], for a request that changes a file. No earlier write of this client can take effect after it.
+    /// Like [`Pool::with_connection`], for a request that changes a file. No earlier write of this client can take effect after it.
     pub(super) fn write<T>(
         &self,
-        talk: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
+        exchange: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        self.end_unanswered()?;
-        self.with(|connection| {
+        self.end_unresolved_sessions()?;
+        self.with_connection(|connection| {
             let session = connection.session()?;
-            talk(connection).inspect_err(|error| {
+            exchange(connection).inspect_err(|error| {
                 if error.effect() == Effect::Unknown {
-                    self.unanswered().insert(session);
+                    self.unresolved().insert(session);
                 }
             })
         })
@@ -120,12 +120,13 @@ impl Pool {
     ///
     /// # Errors
     /// A session may still be open. The effect is *not done*, because no file has changed.
-    pub(super) fn end_unanswered(&self) -> Result<(), ClientError> {
-        // A session stays in the set until it has ended, so that the write of another thread cannot pass it.
-        let sessions = self.unanswered().clone();
+    pub(super) fn end_unresolved_sessions(&self) -> Result<(), ClientError> {
+        // A session stays in the set until it has ended. Otherwise another thread could find the set empty, and send
+        // its write while the old one can still take effect.
+        let sessions = self.unresolved().clone();
         for session in sessions {
-            match self.with(|connection| connection.ask_about_session(JsonRequest::EndSession(session))) {
-                Ok(()) => _ = self.unanswered().remove(&session),
+            match self.with_connection(|connection| connection.session_request(JsonRequest::EndSession(session))) {
+                Ok(()) => _ = self.unresolved().remove(&session),
                 Err(error) if error.effect() == Effect::NotDone => return Err(error),
                 Err(_) => {
                     let why = "an earlier write got no answer, and no majority of the nodes confirms that it has ended";
@@ -136,14 +137,14 @@ impl Pool {
         Ok(())
     }
 
-    fn unanswered(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unresolved(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.unresolved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns an idle connection, or connects to the first address that answers.
     pub(super) fn take(&self) -> Result<Connection, ClientError> {
         while let Some((mut connection, since)) = self.state().idle.pop() {
-            if since.elapsed() < IDLE_MAX && !connection.has_spoken() {
+            if since.elapsed() < IDLE_MAX && !connection.is_readable() {
                 return Ok(connection);
             }
         }
@@ -158,7 +159,7 @@ impl Pool {
                 }
             }
         }
-        // A node that was left out may be back.
+        // Ping again next time: a node that was left out as removed may have joined again.
         self.state().order = None;
         Err(match reasons.join("; ") {
             reasons if reasons.is_empty() => ClientError::Local("the client has no address (nothing was done)".into()),
@@ -172,8 +173,9 @@ impl Pool {
         Connection::open(endpoint, &endpoints, self.settings.token.as_deref(), timeout)
     }
 
-    /// Ends a request that has failed with this error, or whose reply was read to its end.
-    pub(super) fn give_back(&self, connection: Connection, error: Option<&ClientError>) {
+    /// Takes a connection back after a request, and keeps it if its reply was read to the end. A temporary `error`
+    /// moves the node to the end of the order.
+    pub(super) fn release(&self, connection: Connection, error: Option<&ClientError>) {
         let mut state = self.state();
         match error.filter(|error| error.code() != Some(ErrorCode::NotFound)) {
             None if state.idle.len() < CONNECTIONS_MAX => state.idle.push((connection, Instant::now())),
@@ -187,8 +189,9 @@ impl Pool {
         }
     }
 
-    /// Puts the first node that answers in front, and the silent ones before it last. Leaves out nodes that were removed.
-    /// A paused or removed node accepts connections, so only a request shows its state. The last address always stays.
+    /// Returns the endpoints to try. Pings them until one answers, because a paused or removed node still accepts
+    /// connections. Silent nodes move to the end, and removed ones are left out. The last address is never pinged, so
+    /// the list is never empty.
     fn order(&self) -> Vec<Endpoint> {
         let endpoints = match &*self.state() {
             State { order: Some(order), .. } => return order.clone(),
@@ -196,7 +199,8 @@ impl Pool {
         };
         let (mut rest, mut silent) = (&endpoints[..], Vec::new());
         while let [endpoint, _, ..] = rest {
-            // A connection of its own, because a gateway chooses the node by the first request.
+            // The ping needs a connection of its own, because a gateway chooses the node by a connection's first
+            // request.
             let connection = self.open(endpoint, PING_TIMEOUT);
             match connection.ok().map(|mut connection| connection.ask(&RingRequest::Ping)) {
                 None | Some(Err(ClientError::Broken { .. })) => silent.push(endpoint.clone()),

@@ -13,7 +13,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Interval of the empty lines that keep a stream open while its input is silent. A node waits 30 s.
-const KEEP_OPEN_EVERY: Duration = Duration::from_secs(2);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The options of [`Client::push_from`](super::Client::push_from). By default, the input is read to its end, and replaces
 /// any file of that name.
@@ -45,7 +45,7 @@ impl PushOptions {
         PushOptions { expected: Some(ExpectedVersion::Nothing), ..self }
     }
 
-    /// Leaves all repetitions to a caller that can read its input again.
+    /// Disables retries, for a caller that can read its input again and retries by itself.
     pub(crate) fn once(self) -> Self {
         PushOptions { is_tried_once: true, ..self }
     }
@@ -88,7 +88,7 @@ pub(super) fn push(
 ) -> Result<PushReceipt, ClientError> {
     let (mut source, mut start, mut size) =
         (Source { name, input, hash: blake3::Hasher::new() }, Vec::new(), options.size);
-    // An input that ends soon is an ordinary push.
+    // Buffer the start of an input of unknown length. If it ends within the buffer, it is pushed with its size.
     while size.is_none() && start.len() <= BLOCK_BYTES {
         size = (source.read(&mut start, BLOCK_BYTES / 4)? == 0).then_some(start.len() as u64);
     }
@@ -115,18 +115,19 @@ fn exchange(
     source: &mut Source<'_, impl Read>,
 ) -> Result<PushReceipt, ClientError> {
     let line = format!("{request}\n");
-    let is_whole = match size {
+    let is_fully_sent = match size {
         Some(size) => send_body(connection, [line.as_bytes(), start].concat(), (size, end), source)?,
         None => send_frames(connection, &[(line + &frame_head(start.len())).as_bytes(), start].concat(), end, source)?,
     };
-    // The write has waited for the whole timeout already.
-    if !is_whole && !connection.has_spoken() {
+    // The failed write has used up the timeout, so do not wait for a reply as well.
+    if !is_fully_sent && !connection.is_readable() {
         return Err(broken(request, false, connection.endpoint(), "the upload has stalled"));
     }
     // The node may have sent its reason before the connection broke.
-    match connection.reply(request, is_whole) {
-        // A gateway cannot tell how much of the request its node has got.
-        Err(error) if !is_whole && error.effect() == Effect::Unknown => {
+    match connection.reply(request, is_fully_sent) {
+        // A gateway reports an unknown outcome, because it cannot tell how much its node has received. This client
+        // knows that the request was incomplete.
+        Err(error) if !is_fully_sent && error.effect() == Effect::Unknown => {
             Err(broken(request, false, connection.endpoint(), "the node has failed during the upload"))
         }
         reply => PushReceipt::read(&reply?),
@@ -149,8 +150,8 @@ fn send_body(
         if is_last {
             block.extend_from_slice(end.as_bytes());
         }
-        let is_sent = connection.say(&block).is_ok();
-        if is_last || !is_sent || connection.has_spoken() {
+        let is_sent = connection.send(&block).is_ok();
+        if is_last || !is_sent || connection.is_readable() {
             return Ok(is_last && is_sent);
         }
         block.clear();
@@ -164,29 +165,30 @@ fn send_frames(
     end: &str,
     source: &mut Source<'_, impl Read>,
 ) -> Result<bool, ClientError> {
-    // The lock keeps an empty line out of a frame.
+    // A second thread sends the keepalives. The lock keeps them from landing inside a frame.
     let connection = Mutex::new(connection);
-    let say = |bytes: &[u8]| -> io::Result<()> {
+    let send = |bytes: &[u8]| -> io::Result<()> {
         let mut connection = connection.lock().unwrap_or_else(PoisonError::into_inner);
-        if connection.has_spoken() { Err(ErrorKind::ConnectionAborted.into()) } else { connection.say(bytes) }
+        if connection.is_readable() { Err(ErrorKind::ConnectionAborted.into()) } else { connection.send(bytes) }
     };
-    if say(first).is_err() {
+    if send(first).is_err() {
         return Ok(false);
     }
     let has_ended = std::thread::scope(|scope| {
         let (_running, ended) = flume::bounded::<()>(0);
-        let is_due = move || ended.recv_timeout(KEEP_OPEN_EVERY) == Err(flume::RecvTimeoutError::Timeout);
-        scope.spawn(move || while is_due() && say(b"\n").is_ok() {});
+        let is_due = move || ended.recv_timeout(KEEPALIVE_INTERVAL) == Err(flume::RecvTimeoutError::Timeout);
+        scope.spawn(move || while is_due() && send(b"\n").is_ok() {});
         let mut block = Vec::new();
         while source.read(&mut block, BLOCK_BYTES)? > 0 {
             block.splice(..0, frame_head(block.len()).bytes());
-            if say(&block).is_err() {
+            if send(&block).is_err() {
                 return Ok(false);
             }
             block.clear();
         }
         Ok::<bool, ClientError>(true)
     })?;
-    // Only now: behind the last frame, an empty line would be a request.
-    Ok(has_ended && say((frame_head(0) + end).as_bytes()).is_ok())
+    // The final frame is sent after the keepalive thread has ended, because the node would read a later empty line as a
+    // new request.
+    Ok(has_ended && send((frame_head(0) + end).as_bytes()).is_ok())
 }

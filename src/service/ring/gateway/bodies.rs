@@ -35,11 +35,11 @@ pub(super) fn json(status: StatusCode, value: &impl Serialize) -> Response<Respo
 /// Streams a file as a response body. A failure aborts the connection before `Content-Length` is reached.
 pub(super) fn streamed(reading: FailoverRead) -> ResponseBody {
     let (sender, body) = Channel::new(1);
-    tokio::spawn(pass_on(reading, sender));
+    tokio::spawn(forward(reading, sender));
     body.boxed_unsync()
 }
 
-async fn pass_on(mut reading: FailoverRead, mut sender: Sender<Bytes, ClientError>) {
+async fn forward(mut reading: FailoverRead, mut sender: Sender<Bytes, ClientError>) {
     loop {
         match reading.next().await {
             Ok(Some(bytes)) => {
@@ -48,15 +48,16 @@ async fn pass_on(mut reading: FailoverRead, mut sender: Sender<Bytes, ClientErro
                 }
             }
             Ok(None) => return,
-            Err(trouble) => {
-                log::warn!(target: "nodewright::ring_gateway", "aborting a response: {trouble}");
-                return sender.abort(trouble);
+            Err(failure) => {
+                log::warn!(target: "nodewright::ring_gateway", "aborting a response: {failure}");
+                return sender.abort(failure);
             }
         }
     }
 }
 
-/// Returns the next bytes of a body, at least one. An empty frame would end a stream.
+/// Returns the next bytes of a body, or `None` at its end. Never returns an empty block, because a node takes an empty
+/// frame for the end of a streamed push.
 pub(super) async fn next(body: &mut Body, within: Duration) -> Result<Option<Bytes>, ClientError> {
     loop {
         match timeout(within, body.frame()).await {

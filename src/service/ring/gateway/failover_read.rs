@@ -14,36 +14,36 @@ pub(super) struct FailoverRead {
     nodes: Arc<Nodes>,
     position: ReadPosition,
     /// `None` after the last byte.
-    link: Option<NodeConnection>,
+    connection: Option<NodeConnection>,
     _counted: Option<LongDownload>,
 }
 
 impl FailoverRead {
     pub(super) async fn begin(nodes: Arc<Nodes>, mut position: ReadPosition) -> Result<FailoverRead, ClientError> {
-        let link = request_rest(&nodes, &mut position).await?;
-        Ok(FailoverRead::at(nodes, position, link))
+        let connection = request_rest(&nodes, &mut position).await?;
+        Ok(FailoverRead::at(nodes, position, connection))
     }
 
-    /// Goes on with a connection on which the bytes of `position` come next.
-    pub(super) fn at(nodes: Arc<Nodes>, position: ReadPosition, link: NodeConnection) -> FailoverRead {
+    /// Takes over a connection whose node has accepted the read, and is about to send the bytes of `position`.
+    pub(super) fn at(nodes: Arc<Nodes>, position: ReadPosition, connection: NodeConnection) -> FailoverRead {
         let counted = nodes.download_begins(position.name(), position.left());
-        let mut read = FailoverRead { nodes, position, link: Some(link), _counted: counted };
+        let mut read = FailoverRead { nodes, position, connection: Some(connection), _counted: counted };
         read.release_at_end();
         read
     }
 
     fn release_at_end(&mut self) {
-        if let Some(mut link) = self.link.take_if(|_| self.position.left() == 0) {
-            link.shrink();
-            self.nodes.give_back(link);
+        if let Some(mut connection) = self.connection.take_if(|_| self.position.left() == 0) {
+            connection.shrink();
+            self.nodes.release(connection);
         }
     }
 
     /// Returns the next bytes, or `None` at the end of the range.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let mut until = None;
-        while let Some(link) = &mut self.link {
-            let cause = match link.bytes(self.position.left()).await {
+        while let Some(connection) = &mut self.connection {
+            let cause = match connection.bytes(self.position.left()).await {
                 Ok(bytes) if !bytes.is_empty() => {
                     self.position.advance(bytes.len());
                     self.release_at_end();
@@ -51,18 +51,18 @@ impl FailoverRead {
                 }
                 read => read.err().unwrap_or(io::ErrorKind::UnexpectedEof.into()),
             };
-            let mut error = broken(&self.position.request(), true, &link.node, cause);
+            let mut error = broken(&self.position.request(), true, &connection.node, cause);
             log::info!(target: "nodewright::ring_gateway", "{}: {error}", self.position.name());
-            self.nodes.failed(&link.node);
+            self.nodes.mark_suspect(&connection.node);
             // The limit also ends a read whose nodes accept the request, but send no data.
-            *link = loop {
+            *connection = loop {
                 match until {
                     None => until = Some(Instant::now() + self.nodes.limits.stall_timeout),
                     Some(until) if Instant::now() > until || !error.is_temporary() => return Err(error),
                     Some(_) => tokio::time::sleep(AGAIN_AFTER).await,
                 }
                 match request_rest(&self.nodes, &mut self.position).await {
-                    Ok(link) => break link,
+                    Ok(connection) => break connection,
                     Err(next) => error = next,
                 }
             };
@@ -72,6 +72,6 @@ impl FailoverRead {
 }
 
 async fn request_rest(nodes: &Nodes, position: &mut ReadPosition) -> Result<NodeConnection, ClientError> {
-    let (lines, link) = nodes.ask(&position.request()).await.map_err(|error| position.explain(error))?;
-    position.accept(&lines).map(|()| link)
+    let (lines, connection) = nodes.ask(&position.request()).await.map_err(|error| position.explain(error))?;
+    position.accept(&lines).map(|()| connection)
 }

@@ -33,9 +33,9 @@ pub(super) fn labels_of(headers: &HeaderMap, wanted: impl Fn(&str) -> bool) -> R
     }
 }
 
-/// Whether a line of the header `name` names this tag. Clients also quote a `*`, or leave out the quotes of a tag.
-/// Both forms count, so that `If-None-Match` also protects the files of these clients.
-pub(super) fn names(headers: &HeaderMap, name: impl header::AsHeaderName, tag: &str) -> bool {
+/// Returns whether the header `name` lists this entity tag, or `*`. Some clients quote the `*`, or leave out the quotes
+/// of a tag. Both forms match, so that `If-None-Match` also protects the files of these clients.
+pub(super) fn matches_etag(headers: &HeaderMap, name: impl header::AsHeaderName, tag: &str) -> bool {
     let mut given = headers.get_all(name).into_iter().flat_map(|line| line.to_str().unwrap_or_default().split(','));
     given.any(|one| ["*", tag.trim_matches('"')].contains(&one.trim().trim_start_matches("W/").trim_matches('"')))
 }
@@ -47,7 +47,8 @@ pub(super) fn set(headers: &mut HeaderMap, name: impl IntoHeaderName, value: imp
     }
 }
 
-/// Returns the time of a label, which any node's clock may have made.
+/// Converts a file's time in milliseconds since 1970. The value is capped, because a node with a wrong clock may have
+/// set it.
 pub(super) fn time_of(ms: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX))
 }
@@ -58,7 +59,7 @@ pub(super) fn compare_time(file: &Description, headers: &HeaderMap, name: &str) 
     Some(time_of(file.mtime_ms / 1000 * 1000).cmp(&date))
 }
 
-/// Returns the response to a read, without the `ETag`. Without a `range`, the client's copy is current.
+/// Builds the response to a read, except for the `ETag`. Without a `range`, the response is 304 Not Modified.
 pub(super) fn describe<B>(file: &Description, range: Option<ByteRange>, body: B) -> Response<B> {
     let mut response = Response::new(body);
     let headers = response.headers_mut();
@@ -109,6 +110,7 @@ impl ByteRange {
     }
 }
 
+/// Parses a `Range` header (RFC 9110, section 14) for a file of `size` bytes.
 pub(super) fn requested_range(header: Option<&str>, size: u64) -> ByteRange {
     let Some((unit, range)) = header.and_then(|header| header.split_once('=')) else { return ByteRange::Whole };
     let Some((first, last)) = range.trim().split_once('-') else { return ByteRange::Whole };

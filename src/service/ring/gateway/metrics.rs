@@ -1,4 +1,5 @@
-//! The route `/metrics` of a gateway's ports. It takes no turn, so it also answers during an overload.
+//! The route `/metrics` of a gateway's ports. It bypasses the limit on concurrent requests, so it also answers during
+//! an overload.
 
 use super::bodies::{ResponseBody, whole};
 use super::nodes::Nodes;
@@ -10,7 +11,7 @@ use crate::web::{BearerToken, LoadMeter};
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Method, Request, Response};
 
-pub(super) fn is_asked<B>(request: &Request<B>) -> bool {
+pub(super) fn is_requested<B>(request: &Request<B>) -> bool {
     matches!(*request.method(), Method::GET | Method::HEAD) && request.uri().path() == "/metrics"
 }
 
@@ -29,7 +30,7 @@ pub(super) async fn answer(
             _ => AccessError::UnconfirmedKey,
         })?;
     } else if token.is_none() && !client.address.ip().to_canonical().is_loopback() {
-        // The port of S3 serves other machines without a token.
+        // Unlike the other port, the S3 port accepts other machines even if no token is set.
         return Err(AccessError::NoToken);
     } else {
         auth::admit(token, headers)?;

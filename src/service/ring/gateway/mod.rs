@@ -9,7 +9,7 @@
 //! | `bodies` `headers` `metrics` | what these two share |
 //! | `failover_read` | reads a file, and continues on another node after a failure |
 //! | `nodes` | polls the states of the nodes, chooses one for each request, and retries on another if that is safe |
-//! | `node_connection` `names` | a connection to a node, with a liveness check; the resolved host names of the nodes |
+//! | `node_connection` `dns_cache` | a connection to a node, with a liveness check; the resolved host names of the nodes |
 //!
 //! **Guarantee.** A client reads exactly one version of a file, or its connection is reset. If a node dies during a
 //! download, another node continues at the same byte of the same version. An incomplete download never ends cleanly.
@@ -31,8 +31,9 @@
 //! `FILE PULL` is the exception: the gateway sends `FILE GET` instead. That reply contains the length, so the gateway
 //! can detect a truncated file.
 //!
-//! **Limits.** [`GatewayLimits`] limits connections, headers, times and bodies. A port passes 256 requests on at a time,
-//! and further ones wait for up to 10 s. Buffers have 256 KiB per request and direction; nothing is spooled to memory or disk.
+//! **Limits.** [`GatewayLimits`] limits connections, headers, times and bodies. A port forwards 256 requests at a time,
+//! and further ones wait for up to 10 s. Buffers have 256 KiB per request and direction; nothing is spooled to memory
+//! or disk.
 //!
 //! **TLS.** With a [certificate](GatewayOptions::certificate), both protocols run inside TLS. A reset then also lacks
 //! the closing message of TLS. [`NodeEncryption`] selects TLS for the connections to the nodes.
@@ -43,10 +44,10 @@
 //! Web pages are rejected, except from allowed [origins](GatewayOptions::origins).
 
 mod bodies;
+mod dns_cache;
 mod failover_read;
 mod headers;
 mod metrics;
-mod names;
 mod node_connection;
 mod nodes;
 mod options;

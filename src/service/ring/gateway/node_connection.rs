@@ -1,6 +1,6 @@
 //! A connection from the gateway to a node, with or without TLS.
 
-use super::names::Names;
+use super::dns_cache::DnsCache;
 use super::options::{GatewayLimits, NodeEncryption};
 use crate::service::ring::client_rules::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
 use crate::service::ring::text::client_replies::accepted;
@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 pub(super) struct NodeConnection {
     pub(super) node: String,
     stream: NodeStream,
-    /// The id of the node's cluster: 0 if it has none yet, and `None` if its version does not tell.
+    /// The id of the node's cluster: 0 if it has none yet, and `None` if the node is too old to report it.
     pub(super) cluster: Option<u64>,
     /// Bytes that were received but not consumed yet.
     read: BytesMut,
@@ -47,13 +47,13 @@ impl NodeConnection {
     /// Connects to the first address of `node` that responds.
     pub(super) async fn open(
         node: &str,
-        names: &Names,
+        dns: &DnsCache,
         token: Option<&BearerToken>,
         encryption: &NodeEncryption,
         limits: &GatewayLimits,
     ) -> Result<NodeConnection, OpenError> {
         let mut last = OpenError::Failed("the name has no address".into());
-        for address in names.resolve(node, limits.connect_timeout).await? {
+        for address in dns.resolve(node, limits.connect_timeout).await? {
             match Self::open_at(node, address, token, encryption, limits).await {
                 Err(failed @ OpenError::Failed(_)) => last = failed,
                 decided => return decided,
@@ -75,22 +75,22 @@ impl NodeConnection {
             Ok(Err(error)) => return Err(error.to_string().into()),
             Err(_) => return Err(format!("no connection within {:?}", limits.connect_timeout).into()),
         };
-        let mut link = NodeConnection {
+        let mut connection = NodeConnection {
             node: node.into(),
             stream,
             cluster: None,
             read: BytesMut::new(),
             stall_timeout: limits.stall_timeout,
         };
-        let proved = async {
+        let greeting = async {
             let hello = match token {
                 Some(token) => format!("AUTH {}\nNODE PING\nNODE CLUSTER\n", token.as_str()),
                 None => "NODE PING\nNODE CLUSTER\n".into(),
             };
-            link.say(&hello).await.map_err(|error| error.to_string())?;
+            connection.send(&hello).await.map_err(|error| error.to_string())?;
             let expected: &[&str] = if token.is_some() { &["OK", "PONG"] } else { &["PONG"] };
             for expected in expected {
-                let line = link.line().await.map_err(|error| error.to_string())?;
+                let line = connection.line().await.map_err(|error| error.to_string())?;
                 match accepted(&line) {
                     Ok(line) if line == *expected => {}
                     Ok(line) => return Err(format!("not a node of a ring: '{line}'").into()),
@@ -100,32 +100,32 @@ impl NodeConnection {
                     Err(error) => return Err(error.to_string().into()),
                 }
             }
-            let line = link.line().await.map_err(|error| error.to_string())?;
+            let line = connection.line().await.map_err(|error| error.to_string())?;
             Ok(line.trim_end().strip_prefix("OK cluster=").and_then(|id| u64::from_str_radix(id, 16).ok()))
         };
-        match timeout(limits.connect_timeout, proved).await {
-            Ok(proved) => proved.map(|cluster| NodeConnection { cluster, ..link }),
+        match timeout(limits.connect_timeout, greeting).await {
+            Ok(cluster) => cluster.map(|cluster| NodeConnection { cluster, ..connection }),
             Err(_) => Err(format!("it does not answer within {:?}", limits.connect_timeout).into()),
         }
     }
 
     /// Sends `bytes`. Times out after `stall_timeout`.
-    pub(super) async fn say(&mut self, bytes: impl AsRef<[u8]>) -> io::Result<()> {
-        let said = timeout(self.stall_timeout, send(&mut self.stream, bytes.as_ref())).await;
-        said.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    pub(super) async fn send(&mut self, bytes: impl AsRef<[u8]>) -> io::Result<()> {
+        let sent = timeout(self.stall_timeout, send(&mut self.stream, bytes.as_ref())).await;
+        sent.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
 
     /// Reads the next line, without its line break.
     pub(super) async fn line(&mut self) -> io::Result<String> {
-        let mut looked = 0;
+        let mut searched = 0;
         loop {
-            if let Some(end) = self.read[looked..].iter().position(|byte| *byte == b'\n') {
-                let line = self.read.split_to(looked + end + 1);
+            if let Some(end) = self.read[searched..].iter().position(|byte| *byte == b'\n') {
+                let line = self.read.split_to(searched + end + 1);
                 let line = String::from_utf8_lossy(&line[..line.len() - 1]);
                 return Ok(line.trim_end_matches('\r').to_owned());
             }
-            looked = self.read.len();
-            if looked > LINE_BYTES_MAX {
+            searched = self.read.len();
+            if searched > LINE_BYTES_MAX {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a reply line is too long"));
             }
             self.read.reserve(4 << 10);
@@ -137,7 +137,7 @@ impl NodeConnection {
 
     /// Sends a request without a body, and reads the lines of its reply `within` that time.
     pub(super) async fn ask(&mut self, request: &RingRequest, within: Duration) -> Result<Vec<String>, ClientError> {
-        self.say(format!("{request}\n")).await.map_err(|error| broken(request, false, &self.node, error))?;
+        self.send(format!("{request}\n")).await.map_err(|error| broken(request, false, &self.node, error))?;
         self.reply(request, within).await
     }
 
@@ -166,10 +166,10 @@ impl NodeConnection {
         Ok(self.read.split_to(length).freeze())
     }
 
-    /// Returns false if the node has sent something that nobody has asked for, or has closed. Never waits, and keeps
+    /// Returns `false` if the node has sent unrequested bytes, or has closed the connection. Never waits, and keeps
     /// what it reads.
-    pub(super) fn is_quiet(&mut self) -> bool {
-        // Without `unconstrained`, a task that has used up its turn would find every connection quiet.
+    pub(super) fn is_idle(&mut self) -> bool {
+        // Without `unconstrained`, the read would always be pending in a task that has used up its Tokio budget.
         self.read.is_empty()
             && pin!(unconstrained(self.stream.read_buf(&mut self.read)))
                 .poll(&mut Context::from_waker(Waker::noop()))
@@ -187,7 +187,7 @@ impl NodeConnection {
     }
 }
 
-/// Bytes in both directions. Written bytes may stay in a buffer until a flush.
+/// A TCP or TLS stream. Written bytes may stay in a buffer until a flush.
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + Sync> Duplex for S {}
@@ -195,8 +195,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + Sync> Duplex for S {}
 pub(super) type NodeStream = Box<dyn Duplex>;
 
 /// Connects to `node`, which is `host:port`, at one of its IP addresses. The caller limits the time.
-pub(super) async fn connect(node: &str, address: SocketAddr, encryption: &NodeEncryption) -> io::Result<NodeStream> {
-    // The gateway also learns addresses from the nodes, so a check at its start cannot know them all.
+async fn connect(node: &str, address: SocketAddr, encryption: &NodeEncryption) -> io::Result<NodeStream> {
+    // This is checked for each connection, because the gateway learns further addresses from the netmap after its
+    // start.
     if matches!(encryption, NodeEncryption::LoopbackOnly) && !address.ip().to_canonical().is_loopback() {
         return Err(io::Error::other(
             "it is on another machine, and the token and the files would cross the network unencrypted: start the \

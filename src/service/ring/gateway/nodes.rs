@@ -3,7 +3,7 @@
 //! A background task polls the netmap. A request goes to the first node in an order that depends on the nodes' states
 //! and on the file name. After a failure it goes to the next node, if repeating it is safe.
 
-use super::names::Names;
+use super::dns_cache::DnsCache;
 use super::node_connection::{NodeConnection, OpenError};
 use super::options::{GatewayLimits, NodeEncryption};
 use crate::runtime::transport::PeerAddr;
@@ -29,45 +29,46 @@ const FOREIGN: &str = "it is not in this gateway's cluster. After a restore or a
 /// Maximum number of idle connections to all nodes. One node takes 200 connections.
 const IDLE_CONNECTIONS_MAX: usize = 128;
 
-/// Clones share what is known about the nodes.
+/// The nodes of the ring, as the gateway or one access key reaches them. Clones share the view and the connections.
 #[derive(Clone)]
 pub(super) struct Nodes {
     /// Configured addresses, which are never removed.
-    named: Arc<[String]>,
-    names: Names,
+    configured: Arc<[String]>,
+    dns: DnsCache,
     token: Option<BearerToken>,
     encryption: NodeEncryption,
     /// The access key of a client, which takes the place of `token`.
     key: Option<BearerToken>,
     pub(super) limits: GatewayLimits,
     poll: Duration,
-    /// Node states by address. The lock is held only for a single read or update.
-    seen: Arc<Mutex<NodeStates>>,
+    /// The lock is held only for a single read or update.
+    view: Arc<Mutex<RingView>>,
     /// Notified when a node fails, so that the netmap is polled early.
-    doubt: Arc<Notify>,
-    turn: Arc<AtomicUsize>,
+    poll_early: Arc<Notify>,
+    /// Spreads the requests without a file name over the nodes.
+    counter: Arc<AtomicUsize>,
     downloads: LongDownloads,
     /// `None` if each request gets a new connection.
     idle: Option<Arc<IdleConnections>>,
 }
 
 #[derive(Default)]
-struct NodeStates {
+struct RingView {
     states: BTreeMap<String, NodeStatus>,
     /// The netmap from the last successful poll.
     netmap: Netmap,
     /// The addresses of that netmap.
     members: BTreeSet<String>,
-    /// Those of them that the nodes take for silent.
-    silent: BTreeSet<String>,
-    /// The id of their cluster, if they have told it.
+    /// The members that the netmap lists as suspect or dead.
+    suspected: BTreeSet<String>,
+    /// The id of the ring's cluster, once a node has reported it.
     cluster: Option<u64>,
 }
 
-impl NodeStates {
-    fn is_alive(&self, link: &NodeConnection) -> bool {
-        matches!(self.states.get(&link.node), Some(NodeStatus::Alive | NodeStatus::Full))
-            && !self.is_foreign(link.cluster)
+impl RingView {
+    fn is_alive(&self, connection: &NodeConnection) -> bool {
+        matches!(self.states.get(&connection.node), Some(NodeStatus::Alive | NodeStatus::Full))
+            && !self.is_foreign(connection.cluster)
     }
 
     fn is_foreign(&self, cluster: Option<u64>) -> bool {
@@ -77,53 +78,54 @@ impl NodeStates {
 
 impl Nodes {
     pub(super) fn new(
-        named: Vec<String>,
+        configured: Vec<String>,
         token: Option<BearerToken>,
         encryption: NodeEncryption,
         limits: GatewayLimits,
         poll: Duration,
     ) -> Self {
-        let (seen, doubt, turn) = (Arc::default(), Arc::default(), Arc::default());
+        let (view, poll_early, counter) = (Arc::default(), Arc::default(), Arc::default());
         Nodes {
-            named: named.into(),
-            names: Names::default(),
+            configured: configured.into(),
+            dns: DnsCache::default(),
             token,
             encryption,
             key: None,
             limits,
             poll,
-            seen,
-            doubt,
-            turn,
+            view,
+            poll_early,
+            counter,
             downloads: LongDownloads::default(),
             idle: None,
         }
     }
 
-    /// Uses the connections again that are [given back](Nodes::give_back).
+    /// Enables the reuse of connections that are [released](Nodes::release).
     #[cfg(feature = "s3")]
     pub(super) fn keeping_connections(self) -> Self {
         Nodes { idle: Some(Arc::default()), ..self }
     }
 
-    /// Takes a connection whose last reply was read to its end.
-    pub(super) fn give_back(&self, link: NodeConnection) {
+    /// Keeps a connection for reuse, if that is enabled. Its last reply must have been read to the end.
+    pub(super) fn release(&self, connection: NodeConnection) {
         if let Some(idle) = &self.idle {
-            idle.add(link, self.key.clone());
+            idle.add(connection, self.key.clone());
         }
     }
 
-    /// Waits until the netmap calls `node` silent. A kept connection gets no ping that would show a paused node.
-    async fn falls_silent(&self, node: &str) {
+    /// Waits until the netmap lists `node` as suspect or dead. A reused connection is not pinged, so a request to a
+    /// paused node would otherwise wait for its whole timeout. Without reuse, this never returns.
+    async fn until_suspected(&self, node: &str) {
         if self.idle.is_none() {
             return std::future::pending().await;
         }
         loop {
             tokio::time::sleep(self.limits.connect_timeout).await;
-            if self.seen().silent.contains(node) {
+            if self.view().suspected.contains(node) {
                 return;
             }
-            self.doubt.notify_one();
+            self.poll_early.notify_one();
         }
     }
 
@@ -147,13 +149,13 @@ impl Nodes {
     /// Returns the nodes in the order in which to try them, live nodes first. Nodes in the same state are ranked by the
     /// file name, or by a counter if `name` is `None`.
     pub(super) fn order(&self, name: Option<&FileName>) -> Vec<String> {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed).to_le_bytes();
-        let seen = self.seen();
-        let mut all: Vec<String> = seen.states.keys().cloned().collect();
-        all.extend(self.named.iter().filter(|node| !seen.states.contains_key(*node)).cloned());
-        let mut order = ranked(name.map_or(&turn, |name| name.as_str().as_bytes()), all);
+        let counter = self.counter.fetch_add(1, Ordering::Relaxed).to_le_bytes();
+        let view = self.view();
+        let mut all: Vec<String> = view.states.keys().cloned().collect();
+        all.extend(self.configured.iter().filter(|node| !view.states.contains_key(*node)).cloned());
+        let mut order = ranked(name.map_or(&counter, |name| name.as_str().as_bytes()), all);
         // Try nodes with an unknown state before nodes that are known to be down.
-        order.sort_by_key(|node| match seen.states.get(node) {
+        order.sort_by_key(|node| match view.states.get(node) {
             Some(NodeStatus::Alive) => 0,
             Some(NodeStatus::Full) => 1,
             None => 2,
@@ -163,8 +165,9 @@ impl Nodes {
         order
     }
 
-    /// As [`Nodes::order`], but the further readers of a file that is being downloaded go to any live node. A large file has
-    /// parts on all nodes, and the one that its name selects would have to send every byte.
+    /// Like [`Nodes::order`], but spreads further readers of a file that is being downloaded over all live nodes. A
+    /// large file has parts on all nodes, and otherwise the one node that its name selects would have to relay every
+    /// byte.
     fn order_for(&self, request: &RingRequest) -> Vec<String> {
         let is_read = matches!(request, RingRequest::Get { .. } | RingRequest::Json(JsonRequest::Read { .. }));
         self.order(request.name().filter(|name| !(is_read && self.downloads.contains(name))))
@@ -177,75 +180,77 @@ impl Nodes {
 
     /// Connects to the first node in `order` that answers. Removes the nodes that it has tried.
     pub(super) async fn open(&self, order: &mut Vec<String>) -> Result<NodeConnection, ClientError> {
-        let mut whys = Vec::new();
+        let mut reasons = Vec::new();
         while !order.is_empty() {
             let node = order.remove(0);
             let kept = self.idle.as_ref().and_then(|idle| idle.take(&node, self.key.as_ref()));
-            if let Some(link) = kept.filter(|link| self.seen().is_alive(link)) {
-                return Ok(link);
+            if let Some(connection) = kept.filter(|connection| self.view().is_alive(connection)) {
+                return Ok(connection);
             }
-            match self.open_own(&node, self.key.as_ref().or(self.token.as_ref())).await {
-                Ok(link) => return Ok(link),
-                // An outdated name may lead to a node of another cluster, which does not know the key.
+            match self.open_in_cluster(&node, self.key.as_ref().or(self.token.as_ref())).await {
+                Ok(connection) => return Ok(connection),
+                // A stale DNS name may lead to a node of another cluster, which does not know the key. So the refusal
+                // is final only if the gateway's own token shows that the node is in our cluster.
                 Err(OpenError::Denied(why))
-                    if self.has_key() && self.open_own(&node, self.token.as_ref()).await.is_ok() =>
+                    if self.has_key() && self.open_in_cluster(&node, self.token.as_ref()).await.is_ok() =>
                 {
                     return Err(ClientError::Denied(why));
                 }
                 Err(OpenError::Denied(why) | OpenError::Failed(why)) => {
                     log::info!(target: "nodewright::ring_gateway", "skipping {node}: {why}");
-                    whys.push(format!("{node}: {why}"));
-                    self.failed(&node);
+                    reasons.push(format!("{node}: {why}"));
+                    self.mark_suspect(&node);
                 }
             }
         }
-        let whys = if whys.is_empty() { "none is known".into() } else { whys.join("; ") };
-        Err(ClientError::Unreachable(format!("no node answers ({whys})")))
+        let reasons = if reasons.is_empty() { "none is known".into() } else { reasons.join("; ") };
+        Err(ClientError::Unreachable(format!("no node answers ({reasons})")))
     }
 
-    async fn open_own(&self, node: &str, token: Option<&BearerToken>) -> Result<NodeConnection, OpenError> {
-        let link = NodeConnection::open(node, &self.names, token, &self.encryption, &self.limits).await?;
-        if self.seen().is_foreign(link.cluster) { Err(OpenError::Failed(FOREIGN.into())) } else { Ok(link) }
+    async fn open_in_cluster(&self, node: &str, token: Option<&BearerToken>) -> Result<NodeConnection, OpenError> {
+        let connection = NodeConnection::open(node, &self.dns, token, &self.encryption, &self.limits).await?;
+        if self.view().is_foreign(connection.cluster) { Err(OpenError::Failed(FOREIGN.into())) } else { Ok(connection) }
     }
 
     /// Marks `node` as suspect until the next poll, and triggers that poll.
-    pub(super) fn failed(&self, node: &str) {
-        let mut seen = self.seen();
-        seen.states.insert(node.into(), NodeStatus::Suspect);
-        drop(seen);
-        self.doubt.notify_one();
+    pub(super) fn mark_suspect(&self, node: &str) {
+        let mut view = self.view();
+        view.states.insert(node.into(), NodeStatus::Suspect);
+        drop(view);
+        self.poll_early.notify_one();
     }
 
     /// Returns the netmap from the last poll. If no node has answered that poll, all nodes are dead.
     pub(super) fn netmap(&self) -> Netmap {
-        self.seen().netmap.clone()
+        self.view().netmap.clone()
     }
 
     /// Polls the netmap forever.
-    pub(super) async fn watch(&self) {
+    pub(super) async fn keep_polling(&self) {
         loop {
-            self.look().await;
-            self.idle.iter().for_each(|idle| idle.close_old());
-            let _ = tokio::time::timeout(self.poll, self.doubt.notified()).await; // poll in both cases
+            self.poll_netmap().await;
+            self.idle.iter().for_each(|idle| idle.close_expired());
+            let _ = tokio::time::timeout(self.poll, self.poll_early.notified()).await; // poll in both cases
             // Failures come in bursts. Wait briefly, so that one poll covers the whole burst.
             tokio::time::sleep(self.limits.connect_timeout.min(Duration::from_millis(100))).await;
         }
     }
 
-    async fn look(&self) {
-        let (mut strangers, mut has_own_node, mut most_alive) = (Vec::new(), false, None);
+    async fn poll_netmap(&self) {
+        let (mut foreign, mut has_own_node, mut most_alive) = (Vec::new(), false, None);
         for node in self.order(None) {
-            match NodeConnection::open(&node, &self.names, self.token.as_ref(), &self.encryption, &self.limits).await {
-                Ok(mut link) if !self.seen().is_foreign(link.cluster) => {
+            match NodeConnection::open(&node, &self.dns, self.token.as_ref(), &self.encryption, &self.limits).await {
+                Ok(mut connection) if !self.view().is_foreign(connection.cluster) => {
                     has_own_node = true;
-                    let Some(netmap) = self.netmap_of(&mut link).await else { continue };
+                    let Some(netmap) = self.netmap_of(&mut connection).await else { continue };
                     let alive =
                         netmap.0.values().filter(|it| matches!(it, NodeStatus::Alive | NodeStatus::Full)).count();
-                    // A node that is cut off takes all others for dead, so these are asked too.
+                    // A partitioned node reports all others as dead. So keep asking until a node sees a majority, and
+                    // use the netmap with the most live nodes.
                     let has_majority = 2 * alive > netmap.0.len();
                     if Some(alive) > most_alive {
                         most_alive = Some(alive);
-                        self.learn(&node, link.cluster, netmap);
+                        self.set_netmap(&node, connection.cluster, netmap);
                     }
                     if has_majority {
                         return;
@@ -253,91 +258,100 @@ impl Nodes {
                 }
                 other => {
                     if most_alive.is_none() {
-                        self.seen().states.insert(node, NodeStatus::Suspect);
+                        self.view().states.insert(node, NodeStatus::Suspect);
                     }
-                    strangers.extend(other.ok().filter(|link| link.cluster != Some(0)));
+                    foreign.extend(other.ok().filter(|connection| connection.cluster != Some(0)));
                 }
             }
         }
-        if most_alive.is_some() || !has_own_node && self.follow_successor(strangers).await {
+        if most_alive.is_some() || !has_own_node && self.follow_successor(foreign).await {
             return;
         }
         log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from any node");
         // Otherwise the last netmap would show a healthy ring for ever.
-        let mut seen = self.seen();
-        seen.netmap.0.values_mut().for_each(|status| *status = NodeStatus::Dead);
+        let mut view = self.view();
+        view.netmap.0.values_mut().for_each(|status| *status = NodeStatus::Dead);
     }
 
-    async fn netmap_of(&self, link: &mut NodeConnection) -> Option<Netmap> {
-        let lines = link.ask(&RingRequest::Netmap { all: true }, self.limits.answer_timeout).await.ok()?;
-        let unreadable = |why: &_| log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from {}: {why}", link.node);
+    async fn netmap_of(&self, connection: &mut NodeConnection) -> Option<Netmap> {
+        let lines = connection.ask(&RingRequest::Netmap { all: true }, self.limits.answer_timeout).await.ok()?;
+        let unreadable = |why: &_| log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from {}: {why}", connection.node);
         Netmap::from_lines(lines.iter().map(String::as_str)).inspect_err(unreadable).ok()
     }
 
-    /// Changes to a cluster that answers at the addresses of most members, and calls these addresses its own, as after a
-    /// restore. A reused machine or an outdated name does not pass both checks. Returns whether there is such a cluster.
-    async fn follow_successor(&self, mut strangers: Vec<NodeConnection>) -> bool {
-        let members = self.seen().members.clone();
-        strangers.retain(|link| members.contains(&link.node));
-        let clusters = Vec::from_iter(strangers.iter().map(|link| link.cluster));
+    /// Switches to another cluster that has replaced ours, as after a restore. Returns whether there is one.
+    ///
+    /// That cluster must answer at the addresses of most of our members, and its netmap must list most of these
+    /// addresses. A single reused machine or a stale DNS name does not pass both checks.
+    async fn follow_successor(&self, mut foreign: Vec<NodeConnection>) -> bool {
+        let members = self.view().members.clone();
+        foreign.retain(|connection| members.contains(&connection.node));
+        let clusters = Vec::from_iter(foreign.iter().map(|connection| connection.cluster));
         let is_most = |count: usize| 2 * count > members.len();
-        for link in &mut strangers {
-            if is_most(clusters.iter().filter(|it| **it == link.cluster).count())
-                && self.owns_its_name(link).await
-                && let Some(netmap) = self.netmap_of(link).await
-                && is_most(self.by_address(&link.node, &netmap).keys().filter(|it| members.contains(*it)).count())
+        for connection in &mut foreign {
+            if is_most(clusters.iter().filter(|it| **it == connection.cluster).count())
+                && self.owns_its_name(connection).await
+                && let Some(netmap) = self.netmap_of(connection).await
+                && is_most(self.by_address(&connection.node, &netmap).keys().filter(|it| members.contains(*it)).count())
             {
                 log::warn!(target: "nodewright::ring_gateway", "another cluster has replaced the nodes, and is used now");
-                self.learn(&link.node, link.cluster, netmap);
+                self.set_netmap(&connection.node, connection.cluster, netmap);
                 return true;
             }
         }
         false
     }
 
-    /// Returns `false` if an outdated name may have led to this node. A netmap with only ports would not show that.
-    async fn owns_its_name(&self, link: &mut NodeConnection) -> bool {
-        if link.node.parse::<SocketAddr>().is_ok() || link.node.starts_with("localhost:") {
+    /// Returns whether the node advertises the host name under which it was reached. A stale DNS name may lead to an
+    /// unrelated node, and a netmap that lists only ports would not reveal that.
+    async fn owns_its_name(&self, connection: &mut NodeConnection) -> bool {
+        if connection.node.parse::<SocketAddr>().is_ok() || connection.node.starts_with("localhost:") {
             return true;
         }
-        let lines = link.ask(&RingRequest::Status, self.limits.answer_timeout).await.unwrap_or_default();
-        lines.iter().any(|line| line.trim_end().strip_prefix("PORT ") == Some(&link.node))
+        let lines = connection.ask(&RingRequest::Status, self.limits.answer_timeout).await.unwrap_or_default();
+        lines.iter().any(|line| line.trim_end().strip_prefix("PORT ") == Some(&connection.node))
     }
 
-    /// Reads a netmap received from `from`. Its keys are ports, or `host:port` if two nodes use the same port.
+    /// Returns the states in a netmap by `host:port`. The netmap's keys are bare ports, unless two nodes use the same
+    /// port. A bare port gets the host of the configured node with that port, or else the host of the sender `from`.
     fn by_address(&self, from: &str, netmap: &Netmap) -> BTreeMap<String, NodeStatus> {
         let sender = from.parse::<PeerAddr>().ok();
         let complete = |key: &str| {
             let port: u16 = key.parse().ok()?;
-            let named = self.named.iter().find(|node| node.parse::<PeerAddr>().is_ok_and(|node| node.port == port));
-            named.cloned().or_else(|| Some(PeerAddr { port, ..sender.clone()? }.to_string()))
+            let configured =
+                self.configured.iter().find(|node| node.parse::<PeerAddr>().is_ok_and(|node| node.port == port));
+            configured.cloned().or_else(|| Some(PeerAddr { port, ..sender.clone()? }.to_string()))
         };
         netmap.0.iter().map(|(key, status)| (complete(key).unwrap_or_else(|| key.clone()), *status)).collect()
     }
 
-    fn learn(&self, from: &str, cluster: Option<u64>, netmap: Netmap) {
+    fn set_netmap(&self, from: &str, cluster: Option<u64>, netmap: Netmap) {
         let states = self.by_address(from, &netmap);
-        let (members, mut seen) = (states.keys().cloned().collect(), self.seen());
-        let is_silent = |(_, state): &(&String, &NodeStatus)| matches!(state, NodeStatus::Suspect | NodeStatus::Dead);
-        let silent = states.iter().filter(is_silent).map(|(node, _)| node.clone()).collect();
-        *seen = NodeStates { states, netmap, members, silent, cluster: cluster.filter(|id| *id != 0).or(seen.cluster) };
+        let (members, mut view) = (states.keys().cloned().collect(), self.view());
+        let is_suspected =
+            |(_, state): &(&String, &NodeStatus)| matches!(state, NodeStatus::Suspect | NodeStatus::Dead);
+        let suspected = states.iter().filter(is_suspected).map(|(node, _)| node.clone()).collect();
+        *view =
+            RingView { states, netmap, members, suspected, cluster: cluster.filter(|id| *id != 0).or(view.cluster) };
     }
 
-    fn seen(&self) -> MutexGuard<'_, NodeStates> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn view(&self) -> MutexGuard<'_, RingView> {
+        self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tries the nodes in order until one answers. Returns the lines of its reply, and the connection for the bytes behind.
+    /// Sends a request without a body, and fails over to the next node if the request is safe to repeat. Returns the
+    /// lines of the reply, and the connection, on which a file's bytes may follow.
     pub(super) async fn ask(&self, request: &RingRequest) -> Result<(Vec<String>, NodeConnection), ClientError> {
         let (mut order, mut earlier) = (self.order_for(request), None);
         loop {
-            let mut link = self.open(&mut order).await.map_err(|nobody| earlier.take().unwrap_or(nobody))?;
-            let error = match self.send_last(&mut link, request, format!("{request}\n").as_bytes()).await {
-                Ok(lines) => return Ok((lines, link)),
+            let mut connection =
+                self.open(&mut order).await.map_err(|unreachable| earlier.take().unwrap_or(unreachable))?;
+            let error = match self.send_last(&mut connection, request, format!("{request}\n").as_bytes()).await {
+                Ok(lines) => return Ok((lines, connection)),
                 Err(error) => error,
             };
             if error.code() == Some(ErrorCode::NotFound) {
-                self.give_back(link);
+                self.release(connection);
             }
             if !request.is_repeatable() || !error.is_temporary() {
                 return Err(error);
@@ -346,25 +360,26 @@ impl Nodes {
         }
     }
 
-    /// Sends the `last` bytes of a request, and reads the lines of its reply.
+    /// Sends the `last` bytes of a request, and reads the lines of its reply. Marks the node as suspect if the
+    /// connection breaks.
     pub(super) async fn send_last(
         &self,
-        link: &mut NodeConnection,
+        connection: &mut NodeConnection,
         request: &RingRequest,
         last: &[u8],
     ) -> Result<Vec<String>, ClientError> {
-        let node = link.node.clone();
+        let node = connection.node.clone();
         let exchange = async {
-            link.say(last).await.map_err(|error| broken(request, false, &node, error))?;
-            link.reply(request, self.limits.answer_timeout).await
+            connection.send(last).await.map_err(|error| broken(request, false, &node, error))?;
+            connection.reply(request, self.limits.answer_timeout).await
         };
         let reply = tokio::select! {
             biased;
             reply = exchange => reply,
-            () = self.falls_silent(&node) => Err(broken(request, true, &node, "the other nodes do not hear it")),
+            () = self.until_suspected(&node) => Err(broken(request, true, &node, "the other nodes do not hear it")),
         };
         if let Err(ClientError::Broken { .. }) = reply {
-            self.failed(&node);
+            self.mark_suspect(&node);
         }
         reply
     }
@@ -376,44 +391,46 @@ impl Nodes {
 }
 
 struct Idle {
-    link: NodeConnection,
+    connection: NodeConnection,
     /// The access key whose rights the connection has.
     key: Option<BearerToken>,
-    /// On another thread, each reply would need a hand-over.
+    /// The connection is reused only on this thread, whose runtime polls its socket. Elsewhere, each reply would have
+    /// to cross threads.
     thread: ThreadId,
     since: Instant,
 }
 
-/// The oldest comes first. The lock is never held during a request.
+/// Connections to the nodes between two requests, the oldest first. A new connection costs more than a small request.
+/// The lock is never held during a request.
 #[derive(Default)]
 struct IdleConnections(Mutex<VecDeque<Idle>>);
 
 impl IdleConnections {
     /// Keeps a connection whose last reply was read to its end.
-    fn add(&self, link: NodeConnection, key: Option<BearerToken>) {
-        let mut all = self.fresh();
+    fn add(&self, connection: NodeConnection, key: Option<BearerToken>) {
+        let mut all = self.without_expired();
         if all.len() >= IDLE_CONNECTIONS_MAX {
             all.pop_front();
         }
-        all.push_back(Idle { link, key, thread: std::thread::current().id(), since: Instant::now() });
+        all.push_back(Idle { connection, key, thread: std::thread::current().id(), since: Instant::now() });
     }
 
     /// Returns the newest connection to `node` that has the rights of `key`.
     fn take(&self, node: &str, key: Option<&BearerToken>) -> Option<NodeConnection> {
         let thread = std::thread::current().id();
-        let fits = |it: &Idle| it.thread == thread && it.link.node == node && it.key.as_ref() == key;
+        let fits = |it: &Idle| it.thread == thread && it.connection.node == node && it.key.as_ref() == key;
         let next = || {
-            let mut all = self.fresh();
-            all.iter().rposition(fits).and_then(|at| all.remove(at)).map(|it| it.link)
+            let mut all = self.without_expired();
+            all.iter().rposition(fits).and_then(|at| all.remove(at)).map(|it| it.connection)
         };
-        std::iter::from_fn(next).find_map(|mut link| link.is_quiet().then_some(link))
+        std::iter::from_fn(next).find_map(|mut connection| connection.is_idle().then_some(connection))
     }
 
-    fn close_old(&self) {
-        drop(self.fresh());
+    fn close_expired(&self) {
+        drop(self.without_expired());
     }
 
-    fn fresh(&self) -> MutexGuard<'_, VecDeque<Idle>> {
+    fn without_expired(&self) -> MutexGuard<'_, VecDeque<Idle>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         while all.pop_front_if(|it| it.since.elapsed() > IDLE_MAX).is_some() {}
         all
@@ -431,7 +448,8 @@ pub(super) struct LongDownload {
 }
 
 impl LongDownloads {
-    /// Returns `None` for at most one block: the node that the name selects may have the whole of such a file.
+    /// Counts a download, unless it has at most one block. The node that the name selects may hold all of such a file,
+    /// so it is the best one for each reader.
     fn begin(&self, name: &FileName, bytes: u64) -> Option<LongDownload> {
         (bytes > BLOCK_BYTES).then(|| {
             *self.counts().entry(name.clone()).or_default() += 1;
@@ -461,18 +479,18 @@ impl Drop for LongDownload {
 mod tests {
     use super::*;
 
-    fn nodes(named: &[&str]) -> Nodes {
-        let named = named.iter().map(ToString::to_string).collect();
-        Nodes::new(named, None, NodeEncryption::default(), GatewayLimits::default(), Duration::from_secs(5))
+    fn nodes(configured: &[&str]) -> Nodes {
+        let configured = configured.iter().map(ToString::to_string).collect();
+        Nodes::new(configured, None, NodeEncryption::default(), GatewayLimits::default(), Duration::from_secs(5))
     }
 
     #[test]
     fn the_living_come_first_in_the_order_of_the_name() {
         let nodes = nodes(&["h:7000", "h:7001", "h:7002"]);
         let before = nodes.order(FileName::from_bytes(b"a").ok().as_ref());
-        nodes.learn("h:7000", None, Netmap::from_entries("7000=Alive,7001=Alive,7002=Alive").expect("a map"));
+        nodes.set_netmap("h:7000", None, Netmap::from_entries("7000=Alive,7001=Alive,7002=Alive").expect("a map"));
         assert_eq!(nodes.order(FileName::from_bytes(b"a").ok().as_ref()), before);
-        nodes.failed(&before[0]);
+        nodes.mark_suspect(&before[0]);
         assert_eq!(nodes.order(FileName::from_bytes(b"a").ok().as_ref()), [&before[1..], &before[..1]].concat());
         let firsts: std::collections::BTreeSet<_> = (0..100).map(|_| nodes.order(None).remove(0)).collect();
         assert_eq!(firsts.len(), 2, "without a name they take turns");
@@ -529,8 +547,8 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let use_after = |clusters: [usize; 3]| {
             ids.iter().zip(clusters).for_each(|(id, cluster)| id.store(cluster, Ordering::SeqCst));
-            runtime.block_on(nodes.look());
-            runtime.block_on(nodes.open(&mut nodes.order(None))).ok().and_then(|link| link.cluster)
+            runtime.block_on(nodes.poll_netmap());
+            runtime.block_on(nodes.open(&mut nodes.order(None))).ok().and_then(|connection| connection.cluster)
         };
         assert_eq!([[1, 1, 1], [0, 0, 2], [2, 2, 1], [1, 2, 2]].map(use_after), [Some(1), None, Some(1), Some(1)]);
         let own = std::mem::replace(&mut *ring.lock().expect("a ring"), vec!["elsewhere:1".into()]);
@@ -547,7 +565,7 @@ mod tests {
     fn ports_are_found_at_their_hosts() {
         let nodes = nodes(&["one:7000", "two:7001"]);
         let map = "7000=Dead,7001=Alive,7002=Alive,three:9=Joining";
-        nodes.learn("two:7001", None, Netmap::from_entries(map).expect("a map"));
+        nodes.set_netmap("two:7001", None, Netmap::from_entries(map).expect("a map"));
         let order = nodes.order(FileName::from_bytes(b"a").ok().as_ref());
         assert_eq!(order[..2].iter().collect::<std::collections::BTreeSet<_>>().len(), 2);
         assert!(order[..2].contains(&"two:7001".into()) && order[..2].contains(&"two:7002".into()), "{order:?}");

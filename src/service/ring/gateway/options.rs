@@ -8,7 +8,7 @@ use crate::web::tls::{ServerCertificate, TrustedRoots};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Requests that one port passes on at a time. Each has its buffers, and a connection to a node. Further ones wait.
+/// Requests that one port forwards at a time. Each has its buffers, and a connection to a node. Further ones wait.
 pub(super) const TRANSFERS_MAX: usize = 256;
 
 /// Limits and timeouts of a gateway.

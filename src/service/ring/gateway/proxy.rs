@@ -27,55 +27,58 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Serves a connection; `said` was read from it already. Only [`linger`] ends the connection cleanly. In every other case
-/// the client gets a reset, also if this process is killed, so that it never takes half of a file for the whole.
+/// Serves a connection, from which `received` was read already.
+///
+/// Only [`linger`] ends the connection cleanly. In every other case the client gets a reset, also if this process is
+/// killed, so that it never takes half of a file for the whole.
 pub(super) async fn serve(
     mut client: Socket,
-    said: Bytes,
+    received: Bytes,
     from: &Client,
-    shared: &Arc<GatewayState>,
+    gateway: &Arc<GatewayState>,
 ) -> io::Result<()> {
     let connection = &from.connection;
     SockRef::from(client.tcp()).set_linger(Some(Duration::ZERO))?;
-    let admitted = admitted(&mut client, said, shared).await?;
-    let Some((said, shared)) = admitted.filter(|(said, _)| !said.is_empty()) else { return Ok(()) };
-    let (shared, _cutoff) = (&shared, shared.cutoff(connection));
-    let (line, _) = split_line(&said);
+    let admitted = authenticate(&mut client, received, gateway).await?;
+    let Some((received, gateway)) = admitted.filter(|(received, _)| !received.is_empty()) else { return Ok(()) };
+    let (gateway, _cutoff) = (&gateway, gateway.cutoff(connection));
+    let (line, _) = split_line(&received);
     let line = line.strip_suffix(b"\n").unwrap_or(&line);
     match parse(line.strip_suffix(b"\r").unwrap_or(line)) {
-        Ok(RingRequest::Pull(name)) => pull(client, name, connection, shared).await,
-        // A node would not close this connection: it received requests of the gateway before this line.
+        Ok(RingRequest::Pull(name)) => pull(client, name, connection, gateway).await,
+        // A node closes a connection whose first line is invalid. The gateway has to do that itself, because for the
+        // node this line would follow the gateway's greeting.
         Err(InvalidRequest { text, then: AfterError::CloseIfFirst | AfterError::Close }) => {
             refuse(client, error(&text)).await
         }
-        request => pipe(client, said, request.ok(), from, shared).await,
+        request => relay_with_failover(client, received, request.ok(), from, gateway).await,
     }
 }
 
 /// Checks the `AUTH` line if a token is required. Returns the remaining input with the state for this client, or `None`
 /// to end the connection.
-async fn admitted(
+async fn authenticate(
     client: &mut Socket,
-    said: Bytes,
-    shared: &Arc<GatewayState>,
+    received: Bytes,
+    gateway: &Arc<GatewayState>,
 ) -> io::Result<Option<(Bytes, Arc<GatewayState>)>> {
-    let Some(token) = &shared.token else { return Ok(Some((said, shared.clone()))) };
-    let (line, rest) = split_line(&said);
+    let Some(token) = &gateway.token else { return Ok(Some((received, gateway.clone()))) };
+    let (line, rest) = split_line(&received);
     let denied = |why: &str| error_with_code(ErrorCode::Auth, why);
     let checked = match parse(line.trim_ascii_end()) {
-        Ok(RingRequest::Auth(given)) if token.is(given.as_bytes()) => Ok(shared.clone()),
-        Ok(RingRequest::Auth(given)) => match name_in(&given).and_then(|_| shared.with_key(&given)) {
+        Ok(RingRequest::Auth(given)) if token.is(given.as_bytes()) => Ok(gateway.clone()),
+        Ok(RingRequest::Auth(given)) => match name_in(&given).and_then(|_| gateway.with_key(&given)) {
             Some(keyed) => match keyed.nodes.check_key().await {
                 Ok(()) => Ok(keyed),
                 Err(ClientError::Denied(_)) => Err(denied(access_key::UNKNOWN)),
-                Err(nobody) => Err(unavailable(&nobody)),
+                Err(unreachable) => Err(unavailable(&unreachable)),
             },
             None => Err(denied(GATEWAY_TOKEN_WRONG)),
         },
         _ => Err(denied(TOKEN_MISSING)),
     };
-    let shared = match checked {
-        Ok(shared) => shared,
+    let gateway = match checked {
+        Ok(gateway) => gateway,
         Err(refusal) => {
             send(client, refusal.line().as_bytes()).await?;
             linger(client).await;
@@ -83,9 +86,9 @@ async fn admitted(
         }
     };
     send(client, b"OK\n").await?;
-    let mut said = BytesMut::from(&rest[..]);
-    match timeout(shared.limits.idle_timeout, first_line(client, &mut said)).await {
-        Ok(read) => read.map(|()| Some((said.freeze(), shared))),
+    let mut received = BytesMut::from(&rest[..]);
+    match timeout(gateway.limits.idle_timeout, first_line(client, &mut received)).await {
+        Ok(read) => read.map(|()| Some((received.freeze(), gateway))),
         Err(_) => Ok(None),
     }
 }
@@ -95,26 +98,26 @@ async fn pull(
     mut client: Socket,
     name: FileName,
     connection: &AcceptedConnection,
-    shared: &Arc<GatewayState>,
+    gateway: &Arc<GatewayState>,
 ) -> io::Result<()> {
     let mut reading =
-        match FailoverRead::begin(shared.nodes.clone(), ReadPosition::new(name, (0, SIZE_MAX), None)).await {
+        match FailoverRead::begin(gateway.nodes.clone(), ReadPosition::new(name, (0, SIZE_MAX), None)).await {
             Ok(reading) => reading,
-            Err(trouble) if trouble.code() == Some(ErrorCode::NotFound) => {
+            Err(failure) if failure.code() == Some(ErrorCode::NotFound) => {
                 return refuse(client, error(FILE_NOT_FOUND)).await;
             }
             Err(ClientError::Refused(refused)) => return refuse(client, refused).await,
-            Err(trouble) => return refuse(client, unavailable(&trouble)).await,
+            Err(failure) => return refuse(client, unavailable(&failure)).await,
         };
     loop {
         match reading.next().await {
             Ok(None) => break,
             Ok(Some(bytes)) => {
-                let written = timeout(shared.limits.stall_timeout, send(&mut client, &bytes)).await;
+                let written = timeout(gateway.limits.stall_timeout, send(&mut client, &bytes)).await;
                 written.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
                 connection.progress();
             }
-            Err(trouble) => return reset(client, &trouble),
+            Err(failure) => return reset(client, &failure),
         }
     }
     linger(&mut client).await;
@@ -153,45 +156,45 @@ enum ProxyEnd {
 
 /// The client's input so far, buffered for a retry if the request is safe to repeat.
 struct RequestReplay {
-    said: BytesMut,
+    received: BytesMut,
     ended: bool,
-    whole: bool,
+    is_repeatable: bool,
 }
 
 /// Forwards bytes in both directions between the client and a node.
-async fn pipe(
+async fn relay_with_failover(
     mut client: Socket,
-    said: Bytes,
+    received: Bytes,
     request: Option<RingRequest>,
     from: &Client,
-    shared: &Arc<GatewayState>,
+    gateway: &Arc<GatewayState>,
 ) -> io::Result<()> {
-    let nodes = &shared.nodes;
+    let nodes = &gateway.nodes;
     let mut order = nodes.order(request.as_ref().and_then(RingRequest::name));
-    // An invalid request has no effect, so it is safe to repeat.
-    // Only the first line was checked. Any further byte may belong to a push or a deletion.
-    let whole = request.as_ref().is_none_or(RingRequest::is_repeatable) && split_line(&said).1.is_empty();
-    let mut replay = RequestReplay { said: BytesMut::from(&said[..]), ended: false, whole };
+    // An invalid request has no effect, so it is safe to repeat. But only the first line was checked, and any further
+    // byte may belong to a push or a deletion.
+    let is_repeatable = request.as_ref().is_none_or(RingRequest::is_repeatable) && split_line(&received).1.is_empty();
+    let mut replay = RequestReplay { received: BytesMut::from(&received[..]), ended: false, is_repeatable };
     loop {
-        let link = match nodes.open(&mut order).await {
-            Ok(link) => link,
-            Err(nobody) => return refuse(client, unavailable(&nobody)).await,
+        let connection = match nodes.open(&mut order).await {
+            Ok(connection) => connection,
+            Err(unreachable) => return refuse(client, unavailable(&unreachable)).await,
         };
-        let node = link.node.clone();
-        match converse(&mut client, link, &mut replay, from, &shared.limits).await {
+        let node = connection.node.clone();
+        match relay(&mut client, connection, &mut replay, from, &gateway.limits).await {
             ProxyEnd::Done => {
                 linger(&mut client).await;
                 return Ok(());
             }
             ProxyEnd::Silent(why) => {
-                nodes.failed(&node);
-                if !replay.whole {
+                nodes.mark_suspect(&node);
+                if !replay.is_repeatable {
                     let why = format!("{node} failed before it answered ({why}): it is {OUTCOME_UNKNOWN} it was done");
                     return refuse(client, unavailable(&why)).await;
                 }
             }
             ProxyEnd::Broken(why) => {
-                nodes.failed(&node);
+                nodes.mark_suspect(&node);
                 return reset(client, &format!("lost the connection to {node}: {why}"));
             }
             ProxyEnd::ClientGone => return Ok(()),
@@ -199,14 +202,14 @@ async fn pipe(
     }
 }
 
-async fn converse(
+async fn relay(
     client: &mut Socket,
-    link: NodeConnection,
+    connection: NodeConnection,
     replay: &mut RequestReplay,
     from: &Client,
     limits: &GatewayLimits,
 ) -> ProxyEnd {
-    let (early, node) = link.into_parts();
+    let (early, node) = connection.into_parts();
     debug_assert!(early.is_empty(), "a node answers no more than it was asked");
     let (mut from_node, mut to_node) = tokio::io::split(node);
     let mut from_client = SharedSocket::new(&mut **client);
@@ -218,20 +221,21 @@ async fn converse(
         from.connection.progress();
     };
     // The node itself may wait for a stalled replica node for one stall timeout.
-    let patience = limits.stall_timeout * 2;
+    let time_limit = limits.stall_timeout * 2;
 
-    let up = async {
-        let mut block = replay.said.clone();
+    let upstream = async {
+        let mut block = replay.received.clone();
         loop {
-            // The system still delivers the bytes of a client that has given up by a reset.
-            if !replay.whole && from_client.was_reset() {
+            // The kernel still delivers the bytes of a client that has given up and reset its connection. Forwarding
+            // them would perform a write that the client has abandoned.
+            if !replay.is_repeatable && from_client.was_reset() {
                 return ProxyEnd::ClientGone;
             }
-            match timeout(patience, send(&mut to_node, &block)).await {
+            match timeout(time_limit, send(&mut to_node, &block)).await {
                 Ok(Ok(())) => touch(),
                 // Keep forwarding the reply that the node has already sent.
                 Ok(Err(_)) => return pending().await,
-                Err(_) => return ProxyEnd::Silent(format!("it read no data for {patience:?}")),
+                Err(_) => return ProxyEnd::Silent(format!("it read no data for {time_limit:?}")),
             }
             if replay.ended {
                 let _ = to_node.shutdown().await; // the read side reports a failure
@@ -243,13 +247,13 @@ async fn converse(
                 Ok(0) => replay.ended = true,
                 Ok(_) => {
                     touch();
-                    replay.whole = false;
+                    replay.is_repeatable = false;
                 }
                 Err(_) => return ProxyEnd::ClientGone,
             }
         }
     };
-    let down = async {
+    let downstream = async {
         let mut block = BytesMut::new();
         loop {
             block.clear();
@@ -279,8 +283,8 @@ async fn converse(
         }
     };
     let end = tokio::select! {
-        end = down => end,
-        end = up => end,
+        end = downstream => end,
+        end = upstream => end,
         end = idle => end,
     };
     match end {
@@ -290,31 +294,31 @@ async fn converse(
     }
 }
 
-/// Reads until `said` contains a complete line or the input ends.
-pub(super) async fn first_line(stream: &mut Socket, said: &mut BytesMut) -> io::Result<()> {
-    let mut looked = 0;
+/// Reads until `received` contains a complete line or the input ends.
+pub(super) async fn first_line(stream: &mut Socket, received: &mut BytesMut) -> io::Result<()> {
+    let mut searched = 0;
     loop {
-        // A handshake has no line break to wait for.
-        if said.first() == Some(&tls::FIRST_BYTE) {
+        // A TLS handshake has no line break, so waiting for one would only end in a timeout.
+        if received.first() == Some(&tls::FIRST_BYTE) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "this port has no TLS"));
         }
-        if said[looked..].contains(&b'\n') {
+        if received[searched..].contains(&b'\n') {
             return Ok(());
         }
-        looked = said.len();
-        if looked >= HEADER_BYTES_MAX {
+        searched = received.len();
+        if searched >= HEADER_BYTES_MAX {
             let why = format!("the line is longer than {HEADER_BYTES_MAX} bytes");
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
-        said.reserve(4 << 10);
-        if stream.read_buf(said).await? == 0 {
+        received.reserve(4 << 10);
+        if stream.read_buf(received).await? == 0 {
             return Ok(());
         }
     }
 }
 
-/// Splits `said` after its first line break.
-fn split_line(said: &Bytes) -> (Bytes, Bytes) {
-    let end = said.iter().position(|byte| *byte == b'\n').map_or(said.len(), |end| end + 1);
-    (said.slice(..end), said.slice(end..))
+/// Splits `received` after its first line break.
+fn split_line(received: &Bytes) -> (Bytes, Bytes) {
+    let end = received.iter().position(|byte| *byte == b'\n').map_or(received.len(), |end| end + 1);
+    (received.slice(..end), received.slice(end..))
 }

@@ -36,7 +36,7 @@ impl Gateway {
         let rules = limits.port_rules(certificate, 1);
         let (clients, meter) = (token.clone(), rules.meter.clone());
         let serving = ServerThread::start("ring gateway", listener, clients.as_ref(), move |listener, stopping| {
-            let shared = Arc::new(GatewayState {
+            let gateway = Arc::new(GatewayState {
                 nodes: Arc::new(Nodes::new(nodes, token.clone(), node_encryption, limits.clone(), poll)),
                 token,
                 origins: AllowedOrigins::new(origins),
@@ -47,9 +47,9 @@ impl Gateway {
                 meter,
             });
             async move {
-                let nodes = shared.nodes.clone();
-                tokio::spawn(async move { nodes.watch().await });
-                listener::serve(listener, stopping, rules, shared).await;
+                let nodes = gateway.nodes.clone();
+                tokio::spawn(async move { nodes.keep_polling().await });
+                listener::serve(listener, stopping, rules, gateway).await;
             }
         });
         serving.map(Gateway)
@@ -77,8 +77,8 @@ impl Front for GatewayState {
         let is_allowed = self.is_within_rate(from.ip());
         // A TLS client would conclude from plain text that this port has no TLS.
         if !is_allowed && !self.is_tls {
-            // A new socket's buffer is empty, so the write is never partial.
-            // The client's protocol is not known yet.
+            // A new socket's buffer is empty, so the write is never partial. The client's protocol is not known yet, so
+            // an HTTP client gets this line too.
             let _ = stream.try_write(b"ERR BUSY too many connections within a second: try again\n");
         }
         is_allowed
@@ -86,21 +86,24 @@ impl Front for GatewayState {
 
     fn refusal_without_tls(&self, first: &[u8]) -> String {
         // A request line of HTTP may be too long to be complete here.
-        if web::speaks_http(first) || !first.contains(&b'\n') {
+        if web::is_http_request(first) || !first.contains(&b'\n') {
             return http_refusal();
         }
         "ERR this port needs TLS, so nothing was done: write https:// before the address\n".into()
     }
 
     async fn serve(self: Arc<Self>, mut socket: Socket, client: Client) -> io::Result<()> {
-        let mut said = BytesMut::new();
-        let first = tokio::time::timeout(self.limits.head_timeout, first_line(&mut socket, &mut said)).await;
+        let mut received = BytesMut::new();
+        let first = tokio::time::timeout(self.limits.head_timeout, first_line(&mut socket, &mut received)).await;
         match first {
             Err(_) => Ok(()), // no request arrived in time, so no reply is needed
-            Ok(Ok(())) if web::speaks_http(&said) => web::serve(socket, said.freeze(), &client, &self).await,
+            Ok(Ok(())) if web::is_http_request(&received) => {
+                web::serve(socket, received.freeze(), &client, &self).await
+            }
             Ok(Ok(())) => match self.begin_transfer(&client).await {
-                // A session counts as one request. It loses its place only if it stalls and another request needs the place.
-                Ok(_in_progress) => proxy::serve(socket, said.freeze(), &client, &self).await,
+                // A text connection counts as one request. It is evicted only if it stalls while another request needs
+                // its slot.
+                Ok(_in_progress) => proxy::serve(socket, received.freeze(), &client, &self).await,
                 Err(full) => {
                     send(&mut socket, format!("ERR BUSY {full}: nothing was done, try again\n").as_bytes()).await?;
                     linger(&mut socket).await;

@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Time between two checks of the key of a transfer.
-const CHECK_PAUSE: Duration = Duration::from_secs(1);
-/// Time for such a check, which may have to pass over a silent node.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval at which the access key of a running transfer is checked again.
+const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout of such a check, which may have to skip a silent node.
+const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(super) struct GatewayState {
@@ -36,7 +36,8 @@ pub(super) struct GatewayState {
 }
 
 impl GatewayState {
-    /// Counts a connection or a request for the rate of its address, or else as refused.
+    /// Returns whether the address may open a further connection or send a further request now. Records a refusal
+    /// otherwise.
     pub(super) fn is_within_rate(&self, from: IpAddr) -> bool {
         let is_allowed = self.rates.allows(from);
         if !is_allowed {
@@ -45,7 +46,8 @@ impl GatewayState {
         is_allowed
     }
 
-    /// Waits for the turn of a request. Only a node can check a key, so the request counts for its address.
+    /// Waits for a free slot for a request. The gateway cannot check an access key itself, so slots are shared out by
+    /// client address.
     pub(super) async fn begin_transfer(&self, client: &Client) -> Result<RequestInProgress, NoRoom> {
         client.connection.transfer(&self.transfers, &Owner::new(client.address.ip(), None)).await
     }
@@ -56,25 +58,26 @@ impl GatewayState {
         Some(Arc::new(GatewayState { nodes, ..self.clone() }))
     }
 
-    /// Closes `connection` when the client's key ends. A node cannot cut the megabytes that are on their way to the gateway.
+    /// Closes `connection` when the client's access key is no longer valid. The node stops sending too, but it cannot
+    /// recall the megabytes that are already in the socket buffers.
     pub(super) fn cutoff(&self, connection: &AcceptedConnection) -> Option<Cutoff> {
         let nodes = self.nodes.has_key().then(|| self.nodes.clone())?;
         Some(Cutoff::new(connection, async move {
-            sleep(CHECK_PAUSE).await;
-            while timeout(CHECK_TIMEOUT, is_key_valid(&nodes)).await == Ok(true) {
-                sleep(CHECK_PAUSE).await;
+            sleep(KEY_CHECK_INTERVAL).await;
+            while timeout(KEY_CHECK_TIMEOUT, is_key_valid(&nodes)).await == Ok(true) {
+                sleep(KEY_CHECK_INTERVAL).await;
             }
         }))
     }
 }
 
-/// Asks until a node decides.
+/// Retries until a node accepts or refuses the key.
 async fn is_key_valid(nodes: &Nodes) -> bool {
     loop {
         match nodes.check_key().await {
             Ok(()) => return true,
             Err(ClientError::Denied(_)) => return false,
-            Err(_) => sleep(CHECK_PAUSE / 10).await,
+            Err(_) => sleep(KEY_CHECK_INTERVAL / 10).await,
         }
     }
 }

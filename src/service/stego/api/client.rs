@@ -23,7 +23,8 @@ use std::time::{Duration, Instant};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for connecting to one server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Each so many bytes of a request or an answer add a second to the timeout: half the rate of the thinnest link.
+/// Each so many bytes of a request or an answer add a second to the timeout. This is half the rate of the slowest
+/// supported link.
 const BYTES_PER_SECOND: usize = 500_000;
 
 /// A blocking client of the steganography service. Keeps its connections open between tasks.
@@ -52,7 +53,7 @@ pub struct StegoClient {
     first: usize,
     /// How long a server may take for a task.
     task_timeout: Duration,
-    pace: RetryIntervals,
+    retry_intervals: RetryIntervals,
 }
 
 /// The result of a task.
@@ -104,7 +105,7 @@ impl StegoClient {
             key: None,
             first: 0,
             task_timeout: Duration::from_secs(30),
-            pace: RetryIntervals::default(),
+            retry_intervals: RetryIntervals::default(),
         }
     }
 
@@ -155,20 +156,21 @@ impl StegoClient {
         let step = if matches!(request, TaskRequest::Submit { .. }) { self.task_timeout } else { ANSWER_TIMEOUT };
         let (timeout, greeting) = (Timeout::new(step, until), Timeout::new(ANSWER_TIMEOUT, until));
         // A cached connection may have been closed in the meantime, so retry once on a new connection.
-        if let Some(mut kept) = self.connections.remove(server)
-            && let Ok(answer) = kept.exchange(request, timeout)
+        if let Some(mut cached) = self.connections.remove(server)
+            && let Ok(answer) = cached.exchange(request, timeout)
         {
-            self.connections.insert(server.to_string(), kept);
+            self.connections.insert(server.to_string(), cached);
             return Ok(answer);
         }
-        // Servers name each other without a scheme, and a client that was given `https://` must never send plain bytes.
+        // Servers refer to each other without a scheme. If the user has given any `https://` address, such a referral
+        // must use TLS too.
         let is_tls = self.servers.addresses().iter().any(|server| Endpoint::new(server, None).is_tls());
         let endpoint = self.servers.endpoint(server).requiring_tls(is_tls);
         let mut new = match ServerConnection::open(&endpoint, &self.servers, self.token.as_deref(), greeting)? {
             Ok(new) => new,
             Err(why) => return Ok(TaskReply::Refused(why)),
         };
-        let answer = new.exchange(request, timeout).inspect_err(|_| _ = new.leave(&mut self.servers))?;
+        let answer = new.exchange(request, timeout).inspect_err(|_| _ = new.demote_ip(&mut self.servers))?;
         self.connections.insert(server.to_string(), new);
         Ok(answer)
     }
@@ -188,19 +190,20 @@ impl StegoClient {
         let (begun, payload, format) = (Instant::now(), work.payload.clone(), work.format);
         let task = TaskId { client: self.name.clone(), request };
         let key = self.own_key().map_err(|error| TaskError::Failed(error.to_string()))?;
-        let mut errand = TaskClient::new(task, key, work, self.servers.addresses().to_vec(), self.first, self.pace);
-        let (mut step, mut result, mut wrong) = (errand.begin(), Bytes::new(), 0);
-        let mut distrusted = BTreeSet::new();
+        let mut task_client =
+            TaskClient::new(task, key, work, self.servers.addresses().to_vec(), self.first, self.retry_intervals);
+        let (mut step, mut result, mut wrong) = (task_client.begin(), Bytes::new(), 0);
+        let mut refused_by_tls = BTreeSet::new();
         loop {
             if until.is_some_and(|until| Instant::now() > until) {
                 return Err(TaskError::TimedOut(begun.elapsed()));
             }
-            let told = match step {
+            let event = match step {
                 ClientAction::Ask { server, request } => match self.exchange(&server, &request, until) {
                     Ok(answer) => ClientEvent::Answer(answer),
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                        distrusted.insert(server.clone());
-                        if distrusted.len() >= self.servers.addresses().len() {
+                        refused_by_tls.insert(server.clone());
+                        if refused_by_tls.len() >= self.servers.addresses().len() {
                             return Err(TaskError::Failed(format!("{server}: {error}")));
                         }
                         ClientEvent::Broken
@@ -208,8 +211,9 @@ impl StegoClient {
                     Err(_) => ClientEvent::Broken,
                 },
                 ClientAction::Wait(time) => {
-                    // A server that is cut off knows no leader, but another one behind its name may.
-                    self.connections.retain(|_, connection| !connection.leave(&mut self.servers));
+                    // A partitioned server knows no leader, but another one behind the same host name may. So reconnect
+                    // to the next IP address.
+                    self.connections.retain(|_, connection| !connection.demote_ip(&mut self.servers));
                     // The client must poll: servers do not announce a new leader.
                     std::thread::sleep(Timeout::new(time, until).left(0).unwrap_or_default());
                     ClientEvent::Waited
@@ -225,13 +229,13 @@ impl StegoClient {
                 }
                 ClientAction::Failed(why) => return Err(TaskError::Failed(why)),
                 ClientAction::Done => {
-                    self.first = errand.first_server();
-                    let server = errand.server.unwrap_or_default();
-                    let (took, retries) = (begun.elapsed(), errand.retries);
+                    self.first = task_client.first_server();
+                    let server = task_client.server.unwrap_or_default();
+                    let (took, retries) = (begun.elapsed(), task_client.retries);
                     return Ok(TaskImage { image: result, server, took, retries, wrong });
                 }
             };
-            step = errand.handle(told);
+            step = task_client.handle(event);
         }
     }
 
@@ -282,26 +286,26 @@ impl Timeout {
         Timeout { step: self.step.min(step), ..self }
     }
 
-    fn cut(self, end: Instant) -> Instant {
+    fn capped(self, end: Instant) -> Instant {
         self.until.map_or(end, |until| until.min(end))
     }
 
     /// Returns the time for a step that begins now, and sends so many bytes. Fails after the deadline.
     fn left(self, bytes: usize) -> io::Result<Duration> {
-        time_until(self.cut(Instant::now() + self.step + transfer_time(bytes)))
+        time_until(self.capped(Instant::now() + self.step + transfer_time(bytes)))
     }
 }
 
 /// An open connection, and the clock of its server.
 struct ServerConnection {
-    /// Only for its timeouts.
+    /// A second handle to the socket of `stream`, for setting timeouts below TLS.
     socket: TcpStream,
     /// Never locked. The mutex keeps the public client `Sync` and unwind safe.
     stream: Mutex<Box<dyn BlockingStream>>,
     clock: RemoteClock,
     opened: Instant,
-    /// The server's address, if its name has others.
-    choice: Option<SocketAddr>,
+    /// The server's IP address, if its host name has others.
+    ip_among_several: Option<SocketAddr>,
 }
 
 impl ServerConnection {
@@ -316,17 +320,19 @@ impl ServerConnection {
         let addresses = endpoints.order_ips(server.address().to_socket_addrs()?);
         let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("cannot resolve {}", server.address()));
         let (last, others) = addresses.split_last().ok_or_else(unknown)?;
-        // A paused server accepts connections, and must leave time for the other addresses of its name.
+        // A paused server still accepts connections. So all IP addresses but the last get only a short time for the
+        // greeting.
         let opened = others
             .iter()
             .find_map(|address| Self::open_at(server, address, token, timeout.at_most(CONNECT_TIMEOUT)).ok());
         let opened = opened.map_or_else(|| Self::open_at(server, last, token, timeout), Ok)?;
-        Ok(opened.map(|it| ServerConnection { choice: it.choice.filter(|_| !others.is_empty()), ..it }))
+        Ok(opened
+            .map(|it| ServerConnection { ip_among_several: it.ip_among_several.filter(|_| !others.is_empty()), ..it }))
     }
 
-    /// Lets the next connection try another address of the name. Returns `false` if there is none.
-    fn leave(&self, endpoints: &mut Endpoints) -> bool {
-        self.choice.inspect(|address| endpoints.demote_ip(*address)).is_some()
+    /// Makes the next connection try another IP address of the host name first. Returns `false` if there is none.
+    fn demote_ip(&self, endpoints: &mut Endpoints) -> bool {
+        self.ip_among_several.inspect(|address| endpoints.demote_ip(*address)).is_some()
     }
 
     fn open_at(
@@ -342,7 +348,7 @@ impl ServerConnection {
         let stream = Mutex::new(server.prepare(socket.try_clone()?)?);
         let opened = Instant::now();
         let clock = RemoteClock::new(Time::ZERO, Time::ZERO); // not known yet, and not needed for the first request
-        let mut connection = ServerConnection { socket, stream, clock, opened, choice: Some(*address) };
+        let mut connection = ServerConnection { socket, stream, clock, opened, ip_among_several: Some(*address) };
         match connection.exchange(&TaskRequest::Hello { token: token.map(str::to_owned) }, timeout)? {
             TaskReply::Welcome(reading) => {
                 connection.clock = RemoteClock::new(reading, connection.now());
@@ -381,7 +387,7 @@ impl ServerConnection {
         if length > LIMIT_BYTES_MAX {
             return Err(io::Error::other(format!("the answer is too large: {length} bytes")));
         }
-        let body = Bytes::from(self.read_until(limit.cut(until + transfer_time(length)), length)?);
+        let body = Bytes::from(self.read_until(limit.capped(until + transfer_time(length)), length)?);
         binary::decode_answer(&body).ok_or_else(|| io::Error::other("cannot decode the answer"))
     }
 

@@ -47,43 +47,44 @@ const STATUS_BYTES_MAX: usize = 8 << 20;
 const RATE_MIN: u64 = 8 << 10;
 /// The upload of a write adds at most this time, because the write must not outlast its idempotency key.
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(240);
-/// The kernel holds only so many unsent bytes. Otherwise the end of an upload would look like silence.
+/// Limit on the unsent bytes in the kernel. With a large buffer, the client would see no progress while the end of an
+/// upload drains.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
-/// Time between two looks at the bytes of a connection.
-const LOOK: Duration = Duration::from_millis(500);
-/// A request waits so long for an election, before the client asks who knows a leader.
+/// Interval at which a waiting request checks whether bytes have passed.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+/// A silent request waits so long for an election, before the client asks the nodes whether they know a leader.
 const ELECTION_TIME: Duration = Duration::from_secs(2);
 /// An address has so long to answer before the next one is dialled too (RFC 8305).
 const HEAD_START: Duration = Duration::from_millis(250);
 
 pub(super) struct HttpConnection {
     sender: SendRequest<Body>,
-    line: Line,
+    monitor: ConnectionMonitor,
     /// The start of the last request.
     used: Instant,
 }
 
-/// Where a connection leads, and what has passed it.
-struct Line {
+/// Watches the progress of a connection, and probes its node when there is none.
+struct ConnectionMonitor {
     endpoint: Endpoint,
     peer: SocketAddr,
-    flow: Flow,
+    counter: ByteCounter,
 }
 
 /// How long a request waits.
 #[derive(Clone, Copy)]
-pub(super) struct Patience<'a> {
-    /// The longest silence.
+pub(super) struct WaitLimits<'a> {
+    /// The longest time without progress.
     pub(super) silence: Duration,
     /// Set if another node could answer.
-    pub(super) choice: Option<Choice<'a>>,
+    pub(super) failover: Option<Failover<'a>>,
 }
 
-/// The nodes that a client could ask instead.
+/// What is needed to decide whether to try another node.
 #[derive(Clone, Copy)]
-pub(super) struct Choice<'a> {
-    /// The time in which a node must answer a question about itself.
-    pub(super) sign_of_life: Duration,
+pub(super) struct Failover<'a> {
+    /// The time in which a node must answer a probe.
+    pub(super) probe_timeout: Duration,
     pub(super) endpoints: &'a Endpoints,
     pub(super) token: Option<&'a BearerToken>,
 }
@@ -110,40 +111,40 @@ impl HttpConnection {
         let addresses =
             addresses.map_err(|_| not_sent("the name server does not answer in time"))?.map_err(not_sent)?;
         let stream = timeout(within.min(CONNECT_TIMEOUT), dialler.dial(addresses)).await;
-        Self::over(stream.map_err(|_| not_sent("no answer in time"))?.map_err(not_sent)?, endpoint, within).await
+        Self::on_stream(stream.map_err(|_| not_sent("no answer in time"))?.map_err(not_sent)?, endpoint, within).await
     }
 
-    async fn over(stream: TcpStream, endpoint: &Endpoint, within: Duration) -> Result<Self, ConnectionError> {
+    async fn on_stream(stream: TcpStream, endpoint: &Endpoint, within: Duration) -> Result<Self, ConnectionError> {
         stream.set_nodelay(true).map_err(not_sent)?;
         #[cfg(target_os = "linux")]
         let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX); // only a refinement
         let peer = stream.peer_addr().map_err(not_sent)?;
-        let line = Line { endpoint: endpoint.clone(), peer, flow: Flow::default() };
+        let monitor = ConnectionMonitor { endpoint: endpoint.clone(), peer, counter: ByteCounter::default() };
         if !endpoint.is_tls() {
-            return Self::speak(stream, line).await;
+            return Self::start_http(stream, monitor).await;
         }
         let secured = timeout(within.min(HANDSHAKE_TIMEOUT), endpoint.handshake(stream)).await;
         let secured = secured.unwrap_or_else(|_| Err(HandshakeError::Broken(io::ErrorKind::TimedOut.into())));
-        Self::speak(secured.map_err(ConnectionError::Tls)?, line).await
+        Self::start_http(secured.map_err(ConnectionError::Tls)?, monitor).await
     }
 
-    async fn speak(
+    async fn start_http(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        line: Line,
+        monitor: ConnectionMonitor,
     ) -> Result<Self, ConnectionError> {
-        let (sender, connection) = handshake(TokioIo::new(line.flow.through(stream))).await.map_err(not_sent)?;
+        let (sender, connection) = handshake(TokioIo::new(monitor.counter.wrap(stream))).await.map_err(not_sent)?;
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 log::debug!(target: "nodewright::http", "a connection broke: {error}");
             }
         });
-        Ok(HttpConnection { sender, line, used: Instant::now() })
+        Ok(HttpConnection { sender, monitor, used: Instant::now() })
     }
 
     pub(super) async fn is_open(&self) -> bool {
-        // Between two calls nobody drives the runtime, so a close by the server is still unread. A request on that
-        // connection would have an unknown outcome.
-        for _ in 0..if self.used.elapsed() > LOOK { 3 } else { 0 } {
+        // Nothing drives the runtime between two calls, so let it notice first if the server has closed the connection
+        // meanwhile. A request on a closed connection would have an unknown outcome.
+        for _ in 0..if self.used.elapsed() > PROGRESS_INTERVAL { 3 } else { 0 } {
             tokio::task::yield_now().await;
         }
         !self.sender.is_closed()
@@ -156,16 +157,16 @@ impl HttpConnection {
         target: &str,
         headers: HeaderMap,
         body: Bytes,
-        patience: Patience<'_>,
+        limits: WaitLimits<'_>,
     ) -> Result<hyper::Response<Incoming>, ConnectionError> {
         self.used = Instant::now();
         let mut request = Request::new(Body::from(body));
         *request.method_mut() = method.parse().map_err(|_| not_sent(format!("{method} is not a method")))?;
         *request.uri_mut() = target.parse().map_err(|_| not_sent(format!("{target} is not a path")))?;
         *request.headers_mut() = headers;
-        let ready = timeout(patience.silence, self.sender.ready()).await;
+        let ready = timeout(limits.silence, self.sender.ready()).await;
         ready.map_err(|_| not_sent("the connection is not ready in time"))?.map_err(not_sent)?;
-        match self.line.wait(self.sender.send_request(request), patience, UPLOAD_TIME_MAX).await {
+        match self.monitor.wait(self.sender.send_request(request), limits, UPLOAD_TIME_MAX).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) if error.is_canceled() => Err(not_sent(error)),
             Ok(Err(error)) => Err(ConnectionError::Sent(error.to_string())),
@@ -180,20 +181,20 @@ impl HttpConnection {
         target: &str,
         headers: HeaderMap,
         body: Bytes,
-        patience: Patience<'_>,
+        limits: WaitLimits<'_>,
     ) -> Result<HttpResponse, ConnectionError> {
-        let response = self.begin(method, target, headers, body, patience).await?;
-        self.whole(response, patience).await
+        let response = self.begin(method, target, headers, body, limits).await?;
+        self.read_body(response, limits).await
     }
 
     /// Reads the whole body of a response.
-    pub(super) async fn whole(
+    pub(super) async fn read_body(
         &self,
         response: hyper::Response<Incoming>,
-        patience: Patience<'_>,
+        limits: WaitLimits<'_>,
     ) -> Result<HttpResponse, ConnectionError> {
         let (parts, body) = response.into_parts();
-        match self.line.wait(Limited::new(body, ANSWER_BYTES_MAX).collect(), patience, Duration::MAX).await {
+        match self.monitor.wait(Limited::new(body, ANSWER_BYTES_MAX).collect(), limits, Duration::MAX).await {
             Ok(Ok(body)) => {
                 Ok(HttpResponse { status: parts.status.as_u16(), headers: parts.headers, body: body.to_bytes() })
             }
@@ -203,61 +204,63 @@ impl HttpConnection {
     }
 }
 
-impl Line {
-    /// Waits for `work`. The bytes that flow add at most `more_max`. The error is the limit that has ended the wait.
+impl ConnectionMonitor {
+    /// Waits for `work`. Each [`RATE_MIN`] bytes that pass extend the time limit by a second, by at most
+    /// `extension_max` in total. The error is the limit that has ended the wait.
     async fn wait<T>(
         &self,
         work: impl Future<Output = T>,
-        patience: Patience<'_>,
-        more_max: Duration,
+        limits: WaitLimits<'_>,
+        extension_max: Duration,
     ) -> Result<T, Duration> {
-        let (began, first, mut work) = (Instant::now(), self.flow.bytes(), pin!(work));
-        let (mut seen, mut moved, mut ask_after) = (first, Duration::ZERO, LOOK);
+        let (began, first, mut work) = (Instant::now(), self.counter.bytes(), pin!(work));
+        let (mut seen, mut last_progress, mut probe_after) = (first, Duration::ZERO, PROGRESS_INTERVAL);
         loop {
-            let earned = Duration::from_secs((seen - first) / RATE_MIN).min(more_max);
-            let left = patience.silence.saturating_add(moved.min(earned)).saturating_sub(began.elapsed());
+            let extension = Duration::from_secs((seen - first) / RATE_MIN).min(extension_max);
+            let left = limits.silence.saturating_add(last_progress.min(extension)).saturating_sub(began.elapsed());
             if left.is_zero() {
-                return Err(patience.silence);
+                return Err(limits.silence);
             }
-            if let Ok(done) = timeout(left.min(LOOK), &mut work).await {
+            if let Ok(done) = timeout(left.min(PROGRESS_INTERVAL), &mut work).await {
                 return Ok(done);
             }
-            if self.flow.bytes() != seen {
-                (seen, moved) = (self.flow.bytes(), began.elapsed());
-            } else if let Some(choice) = patience.choice.filter(|_| began.elapsed() - moved >= ask_after) {
-                ask_after *= 2;
-                let (within, silence) = (choice.sign_of_life.min(left), began.elapsed() - moved);
-                let is_hopeless = Box::pin(async {
-                    timeout(within, self.ask_again()).await.is_err()
+            if self.counter.bytes() != seen {
+                (seen, last_progress) = (self.counter.bytes(), began.elapsed());
+            } else if let Some(failover) = limits.failover.filter(|_| began.elapsed() - last_progress >= probe_after) {
+                probe_after *= 2;
+                let (within, silence) = (failover.probe_timeout.min(left), began.elapsed() - last_progress);
+                let should_fail_over = Box::pin(async {
+                    timeout(within, self.probe()).await.is_err()
                         || silence >= ELECTION_TIME
-                            && timeout(within + LOOKUP_TIMEOUT, self.is_cut_off(choice)).await == Ok(true)
+                            && timeout(within + LOOKUP_TIMEOUT, self.is_cut_off(failover)).await == Ok(true)
                 });
-                let is_hopeless = tokio::select! {
+                let should_fail_over = tokio::select! {
                     biased;
                     done = &mut work => return Ok(done),
-                    is_hopeless = timeout(left, is_hopeless) => is_hopeless == Ok(true),
+                    should_fail_over = timeout(left, should_fail_over) => should_fail_over == Ok(true),
                 };
-                if is_hopeless && self.flow.bytes() == seen {
-                    return Err(choice.sign_of_life);
+                if should_fail_over && self.counter.bytes() == seen {
+                    return Err(failover.probe_timeout);
                 }
             }
         }
     }
 
-    /// Returns when a second connection gets any reaction, even a refusal.
-    async fn ask_again(&self) -> Option<()> {
-        ask_aside(&self.endpoint, self.peer, Request::head("/v1")).await.map(drop)
+    /// Sends a request on a second connection. Any reaction, even a refused connection, shows that the node is not
+    /// frozen.
+    async fn probe(&self) -> Option<()> {
+        side_request(&self.endpoint, self.peer, Request::head("/v1")).await.map(drop)
     }
 
     /// Returns whether this node knows no leader, while another node does. If no node has a majority, the client stays,
     /// because only this node can tell that a write was not done.
-    async fn is_cut_off(&self, choice: Choice<'_>) -> bool {
-        if knows_leader(self.endpoint.clone(), self.peer, choice.token.cloned()).await != Some(false) {
+    async fn is_cut_off(&self, failover: Failover<'_>) -> bool {
+        if knows_leader(self.endpoint.clone(), self.peer, failover.token.cloned()).await != Some(false) {
             return false;
         }
         let mut answers = JoinSet::new();
-        for endpoint in choice.endpoints.iter() {
-            let (own, token) = (self.peer, choice.token.cloned());
+        for endpoint in failover.endpoints.iter() {
+            let (own, token) = (self.peer, failover.token.cloned());
             answers.spawn(async move {
                 let (others, mut answers) = (lookup_host(endpoint.address().to_owned()).await.ok()?, JoinSet::new());
                 for other in others.filter(|other| *other != own) {
@@ -281,9 +284,9 @@ async fn any(mut answers: JoinSet<Option<bool>>) -> bool {
 }
 
 /// Sends a request without a body on a connection of its own.
-async fn ask_aside(endpoint: &Endpoint, at: SocketAddr, request: Builder) -> Option<hyper::Response<Incoming>> {
+async fn side_request(endpoint: &Endpoint, at: SocketAddr, request: Builder) -> Option<hyper::Response<Incoming>> {
     let stream = TcpStream::connect(at).await.ok()?;
-    let mut connection = HttpConnection::over(stream, endpoint, HANDSHAKE_TIMEOUT).await.ok()?;
+    let mut connection = HttpConnection::on_stream(stream, endpoint, HANDSHAKE_TIMEOUT).await.ok()?;
     let request = request.header(header::HOST, endpoint.address()).body(Body::empty()).ok()?;
     connection.sender.send_request(request).await.ok()
 }
@@ -294,7 +297,7 @@ async fn knows_leader(endpoint: Endpoint, at: SocketAddr, token: Option<BearerTo
     if let Some(token) = token {
         request = request.header(header::AUTHORIZATION, format!("Bearer {}", token.as_str()));
     }
-    let body = ask_aside(&endpoint, at, request).await?.into_body();
+    let body = side_request(&endpoint, at, request).await?.into_body();
     let body = Limited::new(body, STATUS_BYTES_MAX).collect().await.ok()?.to_bytes();
     let status: Value = serde_json::from_slice(&body).ok()?;
     Some(!status.get("log")?.get("leader")?.is_null())
@@ -341,7 +344,7 @@ impl Dialler {
         self.endpoints.addresses().len()
     }
 
-    /// Returns the addresses of `name`, the most promising first. The caller limits the time.
+    /// Returns the IP addresses of `name`, with failed ones at the end. The caller limits the time.
     async fn resolve(&mut self, name: &str) -> io::Result<Vec<SocketAddr>> {
         let addresses = self.endpoints.order_ips(lookup_host(name).await?);
         self.most_addresses = self.most_addresses.max(addresses.len());
@@ -373,7 +376,7 @@ impl Dialler {
     }
 
     /// Puts the current name, and the IP address of the last connection, behind the others.
-    pub(super) fn leave(&mut self) {
+    pub(super) fn demote_current(&mut self) {
         self.endpoints.demote(&self.endpoint());
         if let Some(address) = self.current.take() {
             self.endpoints.demote_ip(address);
@@ -381,17 +384,18 @@ impl Dialler {
     }
 }
 
-/// The bytes that a connection has sent and received. Clones share the count.
+/// Counts the bytes that a connection has sent and received, so that a slow transfer can be told from a silent node.
+/// Clones share the count.
 #[derive(Clone, Default)]
-struct Flow(Arc<AtomicU64>);
+struct ByteCounter(Arc<AtomicU64>);
 
-impl Flow {
+impl ByteCounter {
     fn bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 
-    fn through<S>(&self, stream: S) -> Counted<S> {
-        Counted { stream, flow: self.clone() }
+    fn wrap<S>(&self, stream: S) -> Counted<S> {
+        Counted { stream, counter: self.clone() }
     }
 
     fn add(&self, bytes: usize) {
@@ -406,17 +410,17 @@ impl Flow {
     }
 }
 
-/// A stream that counts into a [`Flow`].
+/// A stream that counts into a [`ByteCounter`].
 struct Counted<S> {
     stream: S,
-    flow: Flow,
+    counter: ByteCounter,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = into.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(cx, into);
-        self.flow.add(into.filled().len() - before);
+        self.counter.add(into.filled().len() - before);
         polled
     }
 }
@@ -424,7 +428,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.flow.add_written(written)
+        self.counter.add_written(written)
     }
 
     fn poll_write_vectored(
@@ -433,7 +437,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
-        self.flow.add_written(written)
+        self.counter.add_written(written)
     }
 
     fn is_write_vectored(&self) -> bool {

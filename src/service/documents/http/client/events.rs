@@ -1,8 +1,9 @@
 //! Receives changes as server-sent events, and fails over to another node if necessary.
 
-use super::connection::{Choice, ConnectionError, HttpConnection, Patience};
+use super::connection::{ConnectionError, Failover, HttpConnection, WaitLimits};
 use super::{
-    HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, TLS, judged, no_handshake, nobody, sign_of_life,
+    HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, ROUND_PAUSE, TLS, classify, no_handshake, probe_timeout,
+    unreachable,
 };
 use crate::base::time::CENTURY;
 use crate::service::documents::DOCUMENT_BYTES_MAX;
@@ -45,7 +46,7 @@ pub struct ServerEvents<'c> {
     open: Option<OpenStream>,
     ready: VecDeque<ServerEvent>,
     /// Number of events since the last token. The server repeats them after a reconnect.
-    behind: usize,
+    since_token: usize,
     /// Number of repeated events to skip, because the caller has already received them.
     skip: usize,
 }
@@ -74,7 +75,7 @@ impl HttpClient {
             None => "/v1/watch".to_string(),
         };
         let (filter, ready) = (filter.map(str::to_string), VecDeque::new());
-        ServerEvents { client: self, path, filter, token: after, open: None, ready, behind: 0, skip: 0 }
+        ServerEvents { client: self, path, filter, token: after, open: None, ready, since_token: 0, skip: 0 }
     }
 }
 
@@ -90,7 +91,7 @@ impl ServerEvents<'_> {
         loop {
             while let Some(event) = self.ready.pop_front() {
                 if event.name == "problem" {
-                    self.broke(); // this node cannot continue, so try the next node
+                    self.fail_over(); // this node cannot continue, so try the next node
                     match serde_json::from_value::<Problem>(event.data) {
                         // Each node would do the same work again, and refuse it too.
                         Ok(problem) if ["scan", "work"].contains(&problem.code.as_str()) => return Err(problem),
@@ -100,10 +101,10 @@ impl ServerEvents<'_> {
                 if event.name == "gone" {
                     // A new state follows, which repeats no earlier event. The next node must send a state too, even
                     // if it still has the changes.
-                    (self.token, self.behind, self.skip) = (None, 0, 0);
+                    (self.token, self.since_token, self.skip) = (None, 0, 0);
                     return Ok(Some(event));
                 }
-                self.behind = if event.token.is_some() { 0 } else { self.behind + 1 };
+                self.since_token = if event.token.is_some() { 0 } else { self.since_token + 1 };
                 self.token = event.token.or(self.token);
                 if self.skip > 0 && event.token.is_none() {
                     self.skip -= 1;
@@ -120,10 +121,10 @@ impl ServerEvents<'_> {
                 None => {
                     if let Err(problem) = self.connect(left)? {
                         tls_failures = if problem.code == TLS { tls_failures + 1 } else { 0 };
-                        if Instant::now() + PAUSE >= until || tls_failures >= self.client.round().max(1) {
+                        if Instant::now() + ROUND_PAUSE >= until || tls_failures >= self.client.round().max(1) {
                             return Err(problem);
                         }
-                        std::thread::sleep(PAUSE);
+                        std::thread::sleep(ROUND_PAUSE);
                     }
                 }
                 Some(open) => {
@@ -136,16 +137,16 @@ impl ServerEvents<'_> {
 
     /// Drops the connection and selects the next node, which repeats the events after the last token.
     /// An incomplete state is returned again from its start, after `gone`. Repeated events of a batch are skipped.
-    fn broke(&mut self) {
+    fn fail_over(&mut self) {
         self.open = None;
         self.ready.clear();
-        // The next state may lack documents that the caller has got already.
-        if self.token.is_none() && self.behind > 0 {
+        // The next node sends a new state, which may lack documents that the caller has already received.
+        if self.token.is_none() && self.since_token > 0 {
             self.ready.push_back(gone(0));
         }
         // A further break can come before all repeated events were skipped.
-        self.skip = if self.token.is_some() { self.skip + self.behind } else { 0 };
-        self.behind = 0;
+        self.skip = if self.token.is_some() { self.skip + self.since_token } else { 0 };
+        self.since_token = 0;
         self.client.leave_node();
     }
 
@@ -161,13 +162,13 @@ impl ServerEvents<'_> {
                     self.ready.extend(open.take(&bytes));
                 }
                 if open.line.len() > LINE_BYTES_MAX {
-                    self.broke();
+                    self.fail_over();
                 } else {
                     self.open = Some(open);
                 }
             }
             Err(_) if open.silence < SILENCE_MAX => self.open = Some(open),
-            _ => self.broke(),
+            _ => self.fail_over(),
         }
     }
 
@@ -195,19 +196,19 @@ impl ServerEvents<'_> {
         let target = format!("{}{}", request.path, request.query);
         let begun = self.client.runtime.block_on(async {
             let mut connection = HttpConnection::open(&mut self.client.dialler, &endpoint, left).await?;
-            let choice = Choice {
-                sign_of_life: sign_of_life(left),
+            let failover = Failover {
+                probe_timeout: probe_timeout(left),
                 endpoints: self.client.dialler.endpoints(),
                 token: self.client.token.as_ref(),
             };
-            let has_choice = self.client.dialler.round() > 1;
-            let patience = Patience { silence: left.min(SILENCE_MAX), choice: has_choice.then_some(choice) };
-            let response = connection.begin("GET", &target, headers, Bytes::new(), patience).await?;
+            let can_fail_over = self.client.dialler.round() > 1;
+            let limits = WaitLimits { silence: left.min(SILENCE_MAX), failover: can_fail_over.then_some(failover) };
+            let response = connection.begin("GET", &target, headers, Bytes::new(), limits).await?;
             let kind = response.headers().get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
             if response.status().is_success() && kind.starts_with(b"text/event-stream") {
                 return Ok(Ok((connection, response.into_body())));
             }
-            connection.whole(response, patience).await.map(Err::<(HttpConnection, Incoming), HttpResponse>)
+            connection.read_body(response, limits).await.map(Err::<(HttpConnection, Incoming), HttpResponse>)
         });
         let problem = match begun {
             Ok(Ok((connection, body))) => {
@@ -215,7 +216,7 @@ impl ServerEvents<'_> {
                 self.open = Some(OpenStream { _connection: connection, body, silence: Duration::ZERO, line, event });
                 return Ok(Ok(()));
             }
-            Ok(Err(reply)) => match judged(&request, reply, &endpoint) {
+            Ok(Err(reply)) => match classify(&request, reply, &endpoint) {
                 HttpAttempt::Foreign(problem) if self.client.dialler.names() == 1 => return Err(problem),
                 // The token is from another store, such as the one before a restore. If the client waited until this
                 // store has reached it, the caller would miss all differences.
@@ -224,17 +225,17 @@ impl ServerEvents<'_> {
                     return Ok(Ok(()));
                 }
                 HttpAttempt::Refused(problem) => return Err(problem),
-                HttpAttempt::Elsewhere(problem) | HttpAttempt::Unknown(problem) | HttpAttempt::Foreign(problem) => {
+                HttpAttempt::NotDone(problem) | HttpAttempt::Unknown(problem) | HttpAttempt::Foreign(problem) => {
                     problem
                 }
-                HttpAttempt::Answered(_) => nobody("no stream", ""),
+                HttpAttempt::Answered(_) => unreachable("no stream", ""),
             },
             Err(ConnectionError::Tls(error)) => no_handshake(&endpoint, error),
             Err(ConnectionError::NotSent(why) | ConnectionError::Sent(why)) => {
-                nobody(&format!("{endpoint} cannot be watched: {why}"), "is a node running there?")
+                unreachable(&format!("{endpoint} cannot be watched: {why}"), "is a node running there?")
             }
         };
-        self.broke();
+        self.fail_over();
         Ok(Err(problem))
     }
 }
@@ -285,7 +286,7 @@ mod tests {
             for state in [1, 2] {
                 events.ready.push_back(event("document", state));
                 assert_eq!(events.next_timeout(Duration::ZERO).expect("an event"), Some(event("document", state)));
-                events.broke();
+                events.fail_over();
                 assert_eq!(events.next_timeout(Duration::ZERO).expect("an event").expect("an event").name, "gone");
                 assert_eq!(events.token, None);
             }
@@ -320,8 +321,8 @@ mod tests {
         let mut events = client.watch(None, Some(7), None);
         events.ready.push_back(change(1, None));
         assert_eq!(events.next_timeout(Duration::ZERO).expect("an event"), Some(change(1, None)));
-        events.broke();
-        events.broke();
+        events.fail_over();
+        events.fail_over();
         events.ready.extend([change(1, None), change(2, Some(8))]);
         assert_eq!(events.next_timeout(Duration::ZERO).expect("an event"), Some(change(2, Some(8))));
     }

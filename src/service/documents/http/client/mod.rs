@@ -41,7 +41,7 @@ use crate::web::server::limits::BODY_BYTES_MAX;
 use crate::web::tls::{Endpoint, Endpoints, HandshakeError, TrustedRoots};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
-use connection::{Choice, ConnectionError, Dialler, HttpConnection, Patience};
+use connection::{ConnectionError, Dialler, Failover, HttpConnection, WaitLimits};
 use proof::{Proof, ReceiptBody};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -54,10 +54,10 @@ pub use events::{ServerEvent, ServerEvents};
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A node answers at its deadline; the client waits a little longer.
 const GRACE: Duration = Duration::from_secs(3);
-/// The longest wait for a sign of life, if another node could answer.
-const SIGN_OF_LIFE_MAX: Duration = Duration::from_secs(3);
+/// The longest wait for the answer to a probe, if another node could take the request.
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 /// Pause after each round of attempts on all nodes.
-const PAUSE: Duration = Duration::from_millis(50);
+const ROUND_PAUSE: Duration = Duration::from_millis(50);
 /// The code of a problem that only a change of certificates or addresses solves.
 const TLS: &str = "tls";
 
@@ -65,7 +65,7 @@ const TLS: &str = "tls";
 pub struct HttpClient {
     token: Option<BearerToken>,
     timeout: Duration,
-    /// With `true`, an earlier call may have sent this key.
+    /// The idempotency key of the next write, and whether an earlier call may have sent it.
     key: Option<(IdempotencyKey, bool)>,
     numbered: NumberedKeys,
     /// Whether a problem names a key that the client has chosen itself.
@@ -176,9 +176,10 @@ impl HttpResponse {
 /// The result of one attempt on one node.
 enum HttpAttempt {
     Answered(HttpResponse),
+    /// The refusal is final.
     Refused(Problem),
     /// Nothing was done; another node may do it.
-    Elsewhere(Problem),
+    NotDone(Problem),
     /// The request may have taken effect.
     Unknown(Problem),
     /// Another program has answered, and would give that answer again.
@@ -253,8 +254,8 @@ impl HttpClient {
         self.key = Some((key, false));
     }
 
-    /// Makes problems name only the keys that the caller has set. A command's user would pass any other key to `--key`,
-    /// where it replaces the key of a write that may be done.
+    /// Makes errors name only idempotency keys that the caller has set. A command's user would pass a generated key to
+    /// `--key`, where it would replace the key of a write that may have been done.
     #[cfg(feature = "cli")]
     #[must_use]
     pub(crate) fn hiding_own_keys(self) -> Self {
@@ -272,12 +273,12 @@ impl HttpClient {
     /// [`Problem::state`] says whether the request took effect.
     pub fn call(&mut self, request: HttpClientRequest) -> Result<HttpResponse, Problem> {
         if request.reads {
-            return self.call_with_key(&request, 0, KeyLife::new(false));
+            return self.call_with_key(&request, 0, KeyLifetime::new(false));
         }
         let names_key: bool = self.names_own_keys || self.key.is_some();
         let (key, may_be_used) =
             self.key.take().unwrap_or_else(|| (self.numbered.next_key().unwrap_or_else(new_key), false));
-        let outcome = self.call_with_key(&request, key, KeyLife::new(may_be_used));
+        let outcome = self.call_with_key(&request, key, KeyLifetime::new(may_be_used));
         outcome.map_err(|problem| match problem.state {
             Effect::Unknown if !names_key => Problem { hint: String::new(), ..problem },
             _ => problem,
@@ -288,7 +289,7 @@ impl HttpClient {
         &mut self,
         request: &HttpClientRequest,
         key: IdempotencyKey,
-        mut life: KeyLife,
+        mut lifetime: KeyLifetime,
     ) -> Result<HttpResponse, Problem> {
         // The server would close the connection during the upload, and the outcome would seem unknown.
         if request.body.len() > BODY_BYTES_MAX {
@@ -297,14 +298,14 @@ impl HttpClient {
         let until = Instant::now() + self.timeout + connection::extra_time(request.body.len());
         let (mut tried, mut unknown): (usize, Option<Problem>) = (0, None);
         // Attempts in a row that failed at TLS or at another program. One bad address must not stop the client.
-        let mut hopeless: usize = 0;
+        let mut permanent_failures: usize = 0;
         loop {
-            life.begin_attempt();
-            let sendable = || if request.reads { Duration::MAX } else { life.left() };
+            lifetime.begin_attempt();
+            let time_to_send = || if request.reads { Duration::MAX } else { lifetime.left() };
             let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-            // After one round, all nodes may only be slow.
-            let may_leave = tried < self.round().max(2);
-            let attempt = self.attempt(request, key, left, may_leave, sendable);
+            // Fail over early only in the first round. If all nodes were silent, they are probably just slow.
+            let may_fail_over = tried < self.round().max(2);
+            let attempt = self.attempt(request, key, left, may_fail_over, time_to_send);
             let is_foreign = matches!(attempt, HttpAttempt::Foreign(_));
             let problem = match attempt {
                 HttpAttempt::Answered(reply) => return Ok(reply),
@@ -317,25 +318,25 @@ impl HttpClient {
                         _ => problem,
                     });
                 }
-                HttpAttempt::Elsewhere(problem) => problem,
+                HttpAttempt::NotDone(problem) => problem,
                 HttpAttempt::Foreign(problem) if problem.state == Effect::NotDone => problem,
                 HttpAttempt::Unknown(problem) | HttpAttempt::Foreign(problem) => unknown.insert(problem).clone(),
             };
             self.leave_node();
             tried += 1;
-            hopeless = if is_foreign || problem.code == TLS { hopeless + 1 } else { 0 };
+            permanent_failures = if is_foreign || problem.code == TLS { permanent_failures + 1 } else { 0 };
             if unknown.is_some() {
-                life.mark_used();
+                lifetime.mark_used();
             }
-            let over = Instant::now() + PAUSE >= until || !request.reads && life.is_over();
-            if over || hopeless >= self.round() {
+            let over = Instant::now() + ROUND_PAUSE >= until || !request.reads && lifetime.is_over();
+            if over || permanent_failures >= self.round() {
                 return Err(match unknown {
                     Some(unknown) if !request.reads => with_key(unknown, key),
                     _ => problem,
                 });
             }
             if tried.is_multiple_of(self.dialler.names()) {
-                std::thread::sleep(PAUSE); // all nodes were tried: wait for an election or a restart
+                std::thread::sleep(ROUND_PAUSE); // all nodes were tried: wait for an election or a restart
             }
         }
     }
@@ -347,7 +348,7 @@ impl HttpClient {
 
     pub(crate) fn leave_node(&mut self) {
         self.connection = None;
-        self.dialler.leave();
+        self.dialler.demote_current();
     }
 
     /// Returns whether `refusal` also holds for the earlier attempts with `key`. Only the log knows these attempts, so a
@@ -360,25 +361,25 @@ impl HttpClient {
             return true;
         }
         let request = HttpClientRequest::new("GET", format!("/v1/outcome/{key:032x}"));
-        let left = until.saturating_duration_since(Instant::now()).max(PAUSE);
+        let left = until.saturating_duration_since(Instant::now()).max(ROUND_PAUSE);
         match self.attempt(&request, key, left, false, || Duration::MAX) {
             HttpAttempt::Answered(reply) => reply.value().is_ok_and(|outcome| outcome["state"] == "not_done"),
             _ => false,
         }
     }
 
-    /// With `may_leave`, a node that is frozen or cut off gets only a share of the time. `sendable` returns
-    /// for how much longer the request may reach the log.
+    /// Sends the request to the current node once. With `may_fail_over`, a node that is frozen or partitioned is given
+    /// up before `left` has passed. `time_to_send` returns for how much longer the request may still enter the log.
     fn attempt(
         &mut self,
         request: &HttpClientRequest,
         key: IdempotencyKey,
         left: Duration,
-        may_leave: bool,
-        sendable: impl Fn() -> Duration,
+        may_fail_over: bool,
+        time_to_send: impl Fn() -> Duration,
     ) -> HttpAttempt {
         if self.dialler.names() == 0 {
-            return HttpAttempt::Refused(nobody("no address is known", "name one"));
+            return HttpAttempt::Refused(unreachable("no address is known", "name one"));
         }
         let endpoint = self.dialler.endpoint();
         let mut headers = HeaderMap::new();
@@ -404,7 +405,7 @@ impl HttpClient {
             put(header::HeaderName::from_static(name), value);
         }
         let (kept, began) = (self.connection.take(), Instant::now());
-        let asked = self.runtime.block_on(async {
+        let result = self.runtime.block_on(async {
             let kept = match kept {
                 Some(connection) if connection.is_open().await => Some(connection),
                 _ => None,
@@ -413,48 +414,48 @@ impl HttpClient {
                 Some(connection) => connection,
                 None => HttpConnection::open(&mut self.dialler, &endpoint, left).await?,
             };
-            // The process may have been paused for any time.
-            if sendable().is_zero() {
+            // Check just before sending, because the process may have been paused until after the key's lifetime.
+            if time_to_send().is_zero() {
                 return Err(ConnectionError::NotSent("the 5 minutes for a write are over".into()));
             }
             let left = left.saturating_sub(began.elapsed());
             let separator = if request.query.is_empty() { '?' } else { '&' };
-            let within = left.min(sendable()).min(Duration::from_secs(290)).as_millis().max(1);
+            let within = left.min(time_to_send()).min(Duration::from_secs(290)).as_millis().max(1);
             let target = format!("{}{}{separator}within={within}ms", request.path, request.query);
-            let choice = Choice {
-                sign_of_life: sign_of_life(left),
+            let failover = Failover {
+                probe_timeout: probe_timeout(left),
                 endpoints: self.dialler.endpoints(),
                 token: self.token.as_ref(),
             };
-            let has_choice = may_leave && self.dialler.round() > 1;
-            let patience = Patience { silence: left + GRACE, choice: has_choice.then_some(choice) };
-            let reply = connection.ask(request.method, &target, headers, request.body.clone(), patience).await?;
+            let can_fail_over = may_fail_over && self.dialler.round() > 1;
+            let limits = WaitLimits { silence: left + GRACE, failover: can_fail_over.then_some(failover) };
+            let reply = connection.ask(request.method, &target, headers, request.body.clone(), limits).await?;
             Ok((connection, reply))
         });
-        match asked {
+        match result {
             Ok((connection, reply)) => {
                 self.connection = Some(connection);
-                judged(request, reply, &endpoint)
+                classify(request, reply, &endpoint)
             }
-            Err(ConnectionError::NotSent(why)) => HttpAttempt::Elsewhere(nobody(
+            Err(ConnectionError::NotSent(why)) => HttpAttempt::NotDone(unreachable(
                 &format!("{endpoint} cannot be reached: {why}"),
                 "is a node running there?",
             )),
-            Err(ConnectionError::Tls(error)) => HttpAttempt::Elsewhere(no_handshake(&endpoint, error)),
+            Err(ConnectionError::Tls(error)) => HttpAttempt::NotDone(no_handshake(&endpoint, error)),
             Err(ConnectionError::Sent(why)) => HttpAttempt::Unknown(Problem {
                 state: Effect::Unknown,
-                ..nobody(&format!("{endpoint} did not answer: {why}"), "")
+                ..unreachable(&format!("{endpoint} did not answer: {why}"), "")
             }),
         }
     }
 }
 
-/// Returns the share of the time `left` in which a node must show that it runs.
-fn sign_of_life(left: Duration) -> Duration {
-    (left / 3).clamp(Duration::from_millis(500), SIGN_OF_LIFE_MAX)
+/// Returns the part of the time `left` in which a node must answer a probe.
+fn probe_timeout(left: Duration) -> Duration {
+    (left / 3).clamp(Duration::from_millis(500), PROBE_TIMEOUT_MAX)
 }
 
-fn judged(request: &HttpClientRequest, reply: HttpResponse, endpoint: &Endpoint) -> HttpAttempt {
+fn classify(request: &HttpClientRequest, reply: HttpResponse, endpoint: &Endpoint) -> HttpAttempt {
     let proof = Proof::of(request.method, &request.path);
     let is_answer = match reply.status {
         200..300 => proof.is_in(&reply.headers, &reply.body),
@@ -468,21 +469,21 @@ fn judged(request: &HttpClientRequest, reply: HttpResponse, endpoint: &Endpoint)
     }
     let problem = match serde_json::from_slice::<Problem>(&reply.body) {
         Ok(problem) if reply.status >= 400 => Problem { status: reply.status, ..problem },
-        _ => return of_another_server(request, &reply, endpoint),
+        _ => return classify_foreign(request, &reply, endpoint),
     };
     match (problem.state, problem.code.as_str()) {
         (_, super::problem::SUPERSEDED) => HttpAttempt::Refused(problem),
         (Effect::Unknown, _) => HttpAttempt::Unknown(problem),
         (Effect::NotDone, "unavailable" | "connections" | "watches" | "rate" | "busy" | TLS) => {
-            HttpAttempt::Elsewhere(problem)
+            HttpAttempt::NotDone(problem)
         }
         _ => HttpAttempt::Refused(problem),
     }
 }
 
-/// Judges a response that no node has written. A proxy may have passed the request on: after a node's crash, its error
-/// page can have any status, such as 404 if that page is missing.
-fn of_another_server(request: &HttpClientRequest, reply: &HttpResponse, endpoint: &Endpoint) -> HttpAttempt {
+/// Classifies a response that no node has written. A proxy may have passed the request on, and after a node's crash its
+/// error page can have any status, such as 404 if that page is missing.
+fn classify_foreign(request: &HttpClientRequest, reply: &HttpResponse, endpoint: &Endpoint) -> HttpAttempt {
     let status = reply.status;
     let location = reply.headers.get(header::LOCATION).and_then(|location| location.to_str().ok());
     let (what, hint) = match (status, location) {
@@ -499,7 +500,7 @@ fn of_another_server(request: &HttpClientRequest, reply: &HttpResponse, endpoint
     let message = format!("unexpected response: {endpoint} answers with status {status} {what}");
     let problem = Problem::new(StatusCode::BAD_GATEWAY, "foreign", message, hint);
     match status {
-        429 => HttpAttempt::Elsewhere(Problem { code: "rate".into(), status, ..problem }),
+        429 => HttpAttempt::NotDone(Problem { code: "rate".into(), status, ..problem }),
         // A proxy has given up, perhaps while a node was working.
         408 | 499.. => HttpAttempt::Unknown(Problem { state: Effect::Unknown, ..problem }),
         // A request that is too large is not passed on.
@@ -513,7 +514,7 @@ fn with_key(unknown: Problem, key: IdempotencyKey) -> Problem {
     Problem { hint: format!("ask again with the idempotency key {key:032x}, or for its outcome"), ..unknown }
 }
 
-fn nobody(message: &str, hint: &str) -> Problem {
+fn unreachable(message: &str, hint: &str) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unreachable", message, hint)
 }
 
@@ -522,7 +523,7 @@ fn no_handshake(endpoint: &Endpoint, error: HandshakeError) -> Problem {
         HandshakeError::Refused { cause, remedy } => {
             Problem::new(StatusCode::BAD_GATEWAY, TLS, format!("{endpoint}: {cause}"), remedy)
         }
-        broken => nobody(&format!("{endpoint} cannot be reached: {broken}"), "is a node with TLS running there?"),
+        broken => unreachable(&format!("{endpoint} cannot be reached: {broken}"), "is a node with TLS running there?"),
     }
 }
 
@@ -733,8 +734,9 @@ fn at_revision(request: HttpClientRequest, revision: Option<u64>) -> HttpClientR
     }
 }
 
-/// The time that one call has for its attempts.
-struct KeyLife {
+/// How long a write may still be sent. The log forgets an idempotency key after a while, and a later attempt would be
+/// applied as a second write.
+struct KeyLifetime {
     /// Unlike `Instant`, this clock counts the time in suspend.
     clock: TransportClock,
     span: Duration,
@@ -742,12 +744,12 @@ struct KeyLife {
     may_be_used: bool,
 }
 
-impl KeyLife {
+impl KeyLifetime {
     fn new(may_be_used: bool) -> Self {
-        KeyLife { clock: TransportClock::start(), span: KEYED_TIMEOUT_MAX, may_be_used }
+        KeyLifetime { clock: TransportClock::start(), span: KEYED_TIMEOUT_MAX, may_be_used }
     }
 
-    /// The life of an unused key begins anew with each attempt.
+    /// Restarts the clock if no attempt with this key can have reached the log yet.
     fn begin_attempt(&mut self) {
         if !self.may_be_used {
             self.clock = TransportClock::start();
@@ -777,7 +779,7 @@ mod tests {
         let mut client = HttpClient::new([server.local_addr().unwrap().to_string()]);
         let attempt =
             client.attempt(&HttpClientRequest::new("PUT", "/v1/collections/a"), 7, TIMEOUT, false, || Duration::ZERO);
-        assert!(matches!(attempt, HttpAttempt::Elsewhere(_)));
+        assert!(matches!(attempt, HttpAttempt::NotDone(_)));
     }
 
     #[test]
@@ -803,14 +805,14 @@ mod tests {
     #[test]
     fn attempts_that_reach_nobody_prolong_only_an_unused_key() {
         for may_be_used in [true, false] {
-            let mut life = KeyLife { span: Duration::from_millis(20), ..KeyLife::new(may_be_used) };
-            std::thread::sleep(2 * life.span);
-            life.begin_attempt();
-            assert_eq!(life.is_over(), may_be_used);
-            life.mark_used();
-            std::thread::sleep(2 * life.span);
-            life.begin_attempt();
-            assert!(life.is_over());
+            let mut lifetime = KeyLifetime { span: Duration::from_millis(20), ..KeyLifetime::new(may_be_used) };
+            std::thread::sleep(2 * lifetime.span);
+            lifetime.begin_attempt();
+            assert_eq!(lifetime.is_over(), may_be_used);
+            lifetime.mark_used();
+            std::thread::sleep(2 * lifetime.span);
+            lifetime.begin_attempt();
+            assert!(lifetime.is_over());
         }
     }
 }

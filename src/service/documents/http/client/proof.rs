@@ -1,4 +1,4 @@
-//! Tells the success of a node from that of any other web server.
+//! Tells a node's successful response from that of any other web server.
 //!
 //! A status proves nothing: a maintenance page has status 200. A node's answer has a header of its own. Where a route has
 //! none, or a proxy has removed it, the body must have the members that the route has had in all releases.
@@ -76,16 +76,16 @@ impl Proof {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::routes::{NOTHING, ROUTES, RouteKind};
+    use super::super::super::routes::{NO_SCHEMA, ROUTES, RouteKind};
     use super::*;
 
     #[test]
     fn each_route_gives_the_proof_that_the_client_demands() {
         let schemas: serde_json::Value = serde_json::from_str(include_str!("../schemas.json")).unwrap();
-        for route in ROUTES.iter().filter(|route| route.gives != NOTHING) {
+        for route in ROUTES.iter().filter(|route| route.response_schema != NO_SCHEMA) {
             match Proof::of(&route.method.to_uppercase(), route.path) {
                 Proof::Members(names) if route.kind != RouteKind::Writes => {
-                    let required = schemas[route.gives]["required"].as_array().unwrap();
+                    let required = schemas[route.response_schema]["required"].as_array().unwrap();
                     assert!(names.iter().all(|name| required.contains(&(*name).into())), "{}", route.name);
                 }
                 proof => assert!(proof == Proof::Receipt && route.kind == RouteKind::Writes, "{}", route.name),

@@ -56,7 +56,7 @@ fn a_watch_token_opens_only_its_watches_on_each_server_with_the_same_token() {
     };
     for route in ROUTES {
         let (method, path) = (route.method.to_uppercase(), path_of(route));
-        assert_eq!(with(&method, &path, &all).0, if route.gives == NOTHING { 200 } else { 401 }, "{path}");
+        assert_eq!(with(&method, &path, &all).0, if route.response_schema == NO_SCHEMA { 200 } else { 401 }, "{path}");
         assert_eq!(with(&method, &path, &one).0, 401, "{path}");
     }
     assert_eq!(with("GET", "/v1/collections/%C3%A4/watch", &one).0, 200);

@@ -52,11 +52,12 @@ pub(super) async fn list(store: &Store, request: &S3Request) -> S3Result<Respons
 pub(super) async fn create(store: &Store, bucket: &Bucket, incoming: Incoming<'_>) -> S3Result<Response> {
     store.check_within(Right::Write, bucket)?;
     if incoming.size() > 0 {
-        // Every region is this one.
+        // Any region is accepted, and ignored.
         incoming.xml("CreateBucketConfiguration").await?.check_children(|name| name == "LocationConstraint")?;
     }
     let exists = || S3Error::new(StatusCode::CONFLICT, "BucketAlreadyOwnedByYou", "the bucket exists");
-    // Clients create their bucket before a write. They accept this answer, also with a key for a part of the bucket.
+    // Many clients create their bucket before a write, and accept "it exists". A key for only a part of the bucket gets
+    // this answer too, instead of a refusal.
     if store.check(Right::Write, bucket.folder().as_str()).is_err() && store.created(bucket).await?.is_some() {
         return Err(exists());
     }
@@ -80,7 +81,7 @@ pub(super) async fn head(store: &Store, bucket: &Bucket) -> S3Result<Response> {
     store.check_exists(bucket).await.map(|()| empty(StatusCode::OK))
 }
 
-/// Answers for a setting that no bucket has: the empty element means the default.
+/// Answers the query for a bucket setting that this server does not have. In S3, an empty element means the default.
 pub(super) async fn default_setting(store: &Store, bucket: &Bucket, element: &'static str) -> S3Result<Response> {
     store.check_exists(bucket).await.map(|()| of_xml(Xml::new(element)))
 }
@@ -127,7 +128,7 @@ impl<'r> ListOptions<'r> {
         if self.is_encoded { encoded_path(key) } else { key.into() }
     }
 
-    /// Returns the row for the common start of some keys.
+    /// Returns the row for a common prefix.
     pub(super) fn folder_row(&self, key: &str) -> Xml {
         Xml::new("CommonPrefixes").with("Prefix", self.shown(key))
     }
@@ -140,7 +141,7 @@ impl<'r> ListOptions<'r> {
     }
 }
 
-/// One page: the rows, and the last key if more follow.
+/// Returns the rows of one page, and the last key if more follow.
 async fn page(
     store: &Store,
     options: &ListOptions<'_>,
@@ -148,7 +149,7 @@ async fn page(
     has_owner: bool,
 ) -> S3Result<(Vec<Xml>, Option<String>)> {
     let ListOptions { bucket, prefix, delimiter, limit, .. } = options;
-    // Even the empty key is behind the file that marks the bucket.
+    // The list starts after the empty file that marks the bucket, because that file has the name of the empty key.
     let (prefix, after) = (options.name_of(prefix), options.name_of(after));
     let (rows, has_more) =
         store.list(JsonRequest::List { prefix, after, delimiter: (*delimiter).into(), limit: *limit }).await?;

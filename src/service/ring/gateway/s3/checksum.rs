@@ -16,7 +16,8 @@ const CRC64_NVME: crc::Algorithm<u64> = crc::Algorithm {
 };
 static CRC64: crc::Crc<u64, crc::Table<16>> = crc::Crc::<u64, crc::Table<16>>::new(&CRC64_NVME);
 
-/// The names of the variants are stored in tags.
+/// A checksum algorithm. The names of the variants are stored in the tags of uploads and parts, so they must not
+/// change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) enum Algorithm {
     Crc32,
@@ -34,7 +35,7 @@ pub(super) struct Checksum {
 }
 
 /// Computes a checksum.
-pub(super) struct Summer(Algorithm, State);
+pub(super) struct ChecksumHasher(Algorithm, State);
 
 enum State {
     Crc32(crc32fast::Hasher),
@@ -82,17 +83,19 @@ impl Algorithm {
         self.polynomial().is_some()
     }
 
-    /// Returns the checksum of the parts' checksums, with their number behind it.
+    /// Returns the composite checksum of S3: the checksum of the parts' checksums, followed by `-` and the number of
+    /// parts.
     pub(super) fn composite(self, parts: &[(Vec<u8>, u64)]) -> Checksum {
-        let mut summer = Summer::new(self);
-        parts.iter().for_each(|(sum, _)| summer.add(sum));
-        Checksum { algorithm: self, value: format!("{}-{}", summer.finish().value, parts.len()) }
+        let mut hasher = ChecksumHasher::new(self);
+        parts.iter().for_each(|(sum, _)| hasher.add(sum));
+        Checksum { algorithm: self, value: format!("{}-{}", hasher.finish().value, parts.len()) }
     }
 
     /// Returns the CRC of all bytes, from the CRC and the length in bytes of each part.
     pub(super) fn joined(self, parts: &[(Vec<u8>, u64)]) -> Option<Checksum> {
         let (polynomial, width) = self.polynomial()?;
-        // The highest bit stands for 1, the next for x, and so on.
+        // Multiplication of polynomials over GF(2), modulo the CRC's polynomial. In the reflected form the highest bit
+        // stands for 1, the next for x, and so on.
         let one = 1_u64 << (width - 1);
         let times = |a: u64, mut b: u64| {
             (0..width).fold(0, |product, power| {
@@ -115,7 +118,7 @@ impl Algorithm {
     }
 }
 
-impl Summer {
+impl ChecksumHasher {
     pub(super) fn new(algorithm: Algorithm) -> Self {
         let state = match algorithm {
             Algorithm::Crc32 => State::Crc32(crc32fast::Hasher::new()),
@@ -124,7 +127,7 @@ impl Summer {
             Algorithm::Sha1 => State::Sha(Context::new(&SHA1_FOR_LEGACY_USE_ONLY).into()),
             Algorithm::Sha256 => State::Sha(Context::new(&SHA256).into()),
         };
-        Summer(algorithm, state)
+        ChecksumHasher(algorithm, state)
     }
 
     pub(super) fn algorithm(&self) -> Algorithm {
@@ -156,9 +159,9 @@ mod tests {
     use super::*;
 
     fn sum(algorithm: Algorithm, bytes: &[u8]) -> Checksum {
-        let mut summer = Summer::new(algorithm);
-        summer.add(bytes);
-        summer.finish()
+        let mut hasher = ChecksumHasher::new(algorithm);
+        hasher.add(bytes);
+        hasher.finish()
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Takes the framing `aws-chunked` off a body, and checks its signatures.
+//! Decodes a body in the `aws-chunked` encoding, and checks its signatures.
 //!
 //! ```text
 //!   <hexadecimal length>[;chunk-signature=<signature>] CRLF <bytes> CRLF      for each chunk
@@ -6,7 +6,7 @@
 //!   <name>:<value> CRLF                                                       the trailer, if one was announced
 //! ```
 //!
-//! Bytes are returned before their signature is known. Only [`Chunks::finish`] vouches for them.
+//! Bytes are returned before their signature is checked. They are authentic only if [`Chunks::finish`] succeeds.
 
 use super::error::{S3Error, S3Result};
 use super::signature::ChunkSigner;
@@ -15,10 +15,10 @@ use ring::digest::{Context, SHA256};
 
 /// Maximum length of a line, in bytes.
 const LINE_BYTES_MAX: usize = 256;
-/// Maximum number of lines behind the last chunk, with the empty ones.
+/// Maximum number of lines after the last chunk, including empty ones.
 const TRAILER_LINES_MAX: usize = 8;
 
-/// See the module.
+/// An incremental decoder of one body.
 pub(super) struct Chunks {
     signer: Option<ChunkSigner>,
     state: State,
@@ -33,7 +33,7 @@ enum State {
     Length,
     /// So many bytes of the chunk are left.
     Bytes(u64),
-    BehindBytes,
+    AfterBytes,
     Trailer,
 }
 
@@ -57,7 +57,7 @@ impl Chunks {
                     self.chunk.0.update(&bytes);
                 }
                 let left = left - bytes.len() as u64;
-                self.state = if left > 0 { State::Bytes(left) } else { State::BehindBytes };
+                self.state = if left > 0 { State::Bytes(left) } else { State::AfterBytes };
                 return Ok(Some(bytes));
             }
             let end = input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n');
@@ -69,14 +69,14 @@ impl Chunks {
             if end.is_some() {
                 let line =
                     String::from_utf8(std::mem::take(&mut self.line)).map_err(|_| malformed("a line is no text"))?;
-                self.state = self.behind(line.trim_end_matches(['\r', '\n']))?;
+                self.state = self.after_line(line.trim_end_matches(['\r', '\n']))?;
             }
         }
         Ok(None)
     }
 
     /// Takes a line, and returns the next state.
-    fn behind(&mut self, line: &str) -> S3Result<State> {
+    fn after_line(&mut self, line: &str) -> S3Result<State> {
         match self.state {
             State::Length => {
                 let (length, signature) = line.split_once(";chunk-signature=").unwrap_or((line, ""));
@@ -86,7 +86,7 @@ impl Chunks {
                     length => Ok(State::Bytes(length)),
                 }
             }
-            State::BehindBytes if line.is_empty() => self.check_chunk().map(|()| State::Length),
+            State::AfterBytes if line.is_empty() => self.check_chunk().map(|()| State::Length),
             State::Trailer if self.trailer.len() < TRAILER_LINES_MAX => {
                 self.trailer.push(line.into());
                 Ok(State::Trailer)

@@ -1,6 +1,6 @@
 //! The conditions of reads and writes (RFC 9110, section 13).
 
-use super::super::headers::{compare_time, names};
+use super::super::headers::{compare_time, matches_etag};
 use super::error::{CONFLICT, NO_KEY, S3Error, S3Result};
 use super::metadata::etag;
 use super::request::{Object, S3Request};
@@ -13,11 +13,12 @@ use std::cmp::Ordering;
 pub(super) fn is_unmodified(request: &S3Request, prefix: &str, file: &Description) -> S3Result<bool> {
     let matches = |name: &str| {
         let name = format!("{prefix}{name}");
-        request.headers.contains_key(&name).then(|| names(&request.headers, &name, &etag(file)))
+        request.headers.contains_key(&name).then(|| matches_etag(&request.headers, &name, &etag(file)))
     };
     let is_older = |name: &str| {
         let order: Ordering = compare_time(file, &request.headers, &format!("{prefix}{name}"))?;
-        // An undo puts back the old time of a file that S3 has not written. So a later date may be that of other bytes.
+        // An undo restores the old modification time. So a file that was not written through S3 may have changed
+        // although it is older than the given date.
         Some(order.is_eq() || order.is_lt() && file.labels.tag.is_some())
     };
     // A date counts only where no ETag is given.
@@ -31,7 +32,7 @@ pub(super) fn is_unmodified(request: &S3Request, prefix: &str, file: &Descriptio
 pub(super) async fn expected(store: &Store, request: &S3Request, object: &Object) -> S3Result<Option<ExpectedVersion>> {
     if request.headers.contains_key("if-match") || request.headers.contains_key("if-none-match") {
         let found = store.find(&object.name).await?;
-        store.explained(&object.bucket, expected_of(request, found.as_ref())).await
+        store.or_no_bucket(&object.bucket, expected_of(request, found.as_ref())).await
     } else {
         Ok(None)
     }
@@ -43,15 +44,17 @@ pub(super) fn expected_of(request: &S3Request, found: Option<&Description>) -> S
     let Some(file) = found else {
         return if needs_object { Err(S3Error::no_key()) } else { Ok(Some(ExpectedVersion::Nothing)) };
     };
-    if names(headers, "if-none-match", &etag(file)) || needs_object && !names(headers, "if-match", &etag(file)) {
+    if matches_etag(headers, "if-none-match", &etag(file))
+        || needs_object && !matches_etag(headers, "if-match", &etag(file))
+    {
         return Err(S3Error::failed_condition());
     }
     Ok(Some(ExpectedVersion::Version(file.version)))
 }
 
-/// Returns the result of a write that the log may have refused for another version. A refused write gets 412 if
-/// its conditions fail now. Otherwise the status is 409, and the client may repeat the write.
-pub(super) async fn decided<T>(
+/// Chooses the status of a write that the log has refused because the object has changed since the check. It is 412 if
+/// the request's conditions fail now. Otherwise it is 409, and the client may repeat the write.
+pub(super) async fn explain_conflict<T>(
     store: &Store,
     request: &S3Request,
     object: &Object,

@@ -9,7 +9,7 @@ use std::fmt::Display;
 
 pub(super) type S3Result<T> = Result<T, S3Error>;
 
-/// The codes on which the front itself decides.
+/// The codes that this server's own code compares, in order to retry or to refine an error.
 const NO_BUCKET: &str = "NoSuchBucket";
 pub(super) const NO_KEY: &str = "NoSuchKey";
 pub(super) const NO_UPLOAD: &str = "NoSuchUpload";
@@ -17,7 +17,7 @@ pub(super) const BAD_RANGE: &str = "InvalidRange";
 /// The object changed between the check of a condition and the write.
 pub(super) const CONFLICT: &str = "ConditionalRequestConflict";
 /// The data changed during the request. The client may repeat the request.
-pub(super) const OVERTAKEN: &str = "OperationAborted";
+pub(super) const ABORTED: &str = "OperationAborted";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct S3Error {
@@ -85,13 +85,13 @@ impl From<ClientError> for S3Error {
             _ if is(Cause::NoFolder) => return S3Error::no_bucket(),
             _ if is(Cause::NoUpload) => return S3Error::no_upload(),
             _ if is(Cause::FolderNotEmpty) => (StatusCode::CONFLICT, "BucketNotEmpty"),
-            _ if is(Cause::FileOutdated) => (StatusCode::SERVICE_UNAVAILABLE, OVERTAKEN),
+            _ if is(Cause::FileOutdated) => (StatusCode::SERVICE_UNAVAILABLE, ABORTED),
             (_, Some(ErrorCode::NotFound)) => return S3Error::no_key(),
             (_, Some(ErrorCode::Conflict)) => (StatusCode::CONFLICT, CONFLICT),
             (_, Some(ErrorCode::Full)) => (StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage"),
             (_, Some(ErrorCode::Range)) => (StatusCode::RANGE_NOT_SATISFIABLE, BAD_RANGE),
             (_, Some(ErrorCode::Busy)) => (StatusCode::SERVICE_UNAVAILABLE, "SlowDown"),
-            (ClientError::Changed, _) => (StatusCode::SERVICE_UNAVAILABLE, OVERTAKEN),
+            (ClientError::Changed, _) => (StatusCode::SERVICE_UNAVAILABLE, ABORTED),
             (ClientError::Local(why), _) => return S3Error::bad("IncompleteBody", why),
             (ClientError::Refused(_), None) if is(Cause::TooLong) => (StatusCode::BAD_REQUEST, "EntityTooLarge"),
             (ClientError::Refused(_), None) => (StatusCode::BAD_REQUEST, "InvalidRequest"),

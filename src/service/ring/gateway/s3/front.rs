@@ -8,7 +8,7 @@ use super::error::{S3Error, S3Result};
 use super::operation::Operation;
 use super::payload::{Incoming, Payload, Source, no_length};
 use super::request::{HostName, S3Request};
-use super::response::{Response, empty, of_error, patiently};
+use super::response::{Response, empty, of_error, with_keepalive};
 use super::signature::{Claim, SigningKeys};
 use super::store::Store;
 use super::{buckets, multipart, objects};
@@ -74,7 +74,7 @@ impl S3Front {
             meter: rules.meter.clone(),
         });
         let serve = move |listener, stopping| async move {
-            tokio::spawn(async move { nodes.watch().await });
+            tokio::spawn(async move { nodes.keep_polling().await });
             listener::serve(listener, stopping, rules, state).await;
         };
         ServerThread::start_without_token("s3", listener, serve).map(S3Front)
@@ -107,7 +107,7 @@ impl Front for FrontState {
 
 impl FrontState {
     async fn respond(&self, request: Request<Body>, client: &Client) -> hyper::Response<Body> {
-        // A signed request means the bucket of that name.
+        // A signed request for `/livez` or `/readyz` is no probe: it means the bucket of that name.
         let is_plain = request.uri().query().is_none() && !request.headers().contains_key(header::AUTHORIZATION);
         if let Some(probe) = Probe::of(&request).filter(|_| is_plain) {
             let nodes = self.nodes.netmap().0;
@@ -116,7 +116,7 @@ impl FrontState {
         }
         let is_signed = request.uri().query().is_some()
             || request.headers().get(header::AUTHORIZATION).is_some_and(|value| value.as_bytes().starts_with(b"AWS"));
-        let wants_metrics = metrics::is_asked(&request) && !is_signed;
+        let wants_metrics = metrics::is_requested(&request) && !is_signed;
         let (head, mut body) = request.into_parts();
         if wants_metrics {
             let answer = metrics::answer(&head.headers, client, self.token.as_ref(), &self.nodes, &self.meter).await;
@@ -137,7 +137,8 @@ impl FrontState {
         let request = S3Request::read(head, &self.own_names)?;
         let claim = Claim::read(&request, SystemTime::now())?;
         let key = self.keys.signer_of(&claim).await?;
-        // Only now: a stranger's connection counts as idle, and makes room for others.
+        // The slot is taken only after authentication. Until then the connection counts as idle and can be evicted, so
+        // unauthenticated clients cannot fill the server.
         let owner = Owner::new(client.address.ip(), Some(key.name()));
         let in_progress = client.connection.transfer(&self.transfers, &owner).await.map_err(|_| {
             S3Error::new(
@@ -150,7 +151,8 @@ impl FrontState {
         let store = Store::new(key.clone(), &self.nodes);
         let mut response = perform(store, request, (&claim, &key), source).await?;
         if response.body().size_hint().exact().is_none() {
-            // A node cannot cut the megabytes that are on their way to a slow client.
+            // If the key is removed during a download, close the connection here. The node cannot recall the megabytes
+            // that are buffered for a slow client.
             let keys = self.keys.checker(&claim).clone();
             let cutoff = Arc::new(Cutoff::new(&client.connection, async move { _ = keys.ended(&key).await }));
             let guard = move |frame: Frame<Bytes>| frame.map_data(|content| cutoff.clone().attach(content));
@@ -168,7 +170,8 @@ async fn perform(
 ) -> S3Result<Response> {
     let signed = || Payload::of(&request, &claim.payload, || claim.chunk_signer(key.secret()));
     let summed = || signed()?.with_checksum_of(&request);
-    // HTTP calls a request without a length empty, but its client may have sent a body all the same.
+    // By HTTP's rules a request without a length has no body. Its client may have sent one anyway, and would then store
+    // an empty object.
     let content = || match ["content-length", "transfer-encoding"].iter().any(|it| request.header(it).is_some()) {
         true => summed(),
         false => Err(no_length("Content-Length")),
@@ -189,14 +192,14 @@ async fn perform(
         Operation::GetObject => objects::get(&store, &request).await,
         Operation::GetObjectTagging => objects::tagging(&store, &request.object()?).await,
         Operation::PutObject => objects::put(&store, &request, Incoming::new(source, content()?)).await,
-        Operation::CopyObject => patiently(async move { objects::copy(&store, &request).await }).await,
+        Operation::CopyObject => with_keepalive(async move { objects::copy(&store, &request).await }).await,
         Operation::DeleteObject => objects::delete(&store, &request).await,
         Operation::DeleteObjects => {
             objects::delete_many(&store, &request.bucket()?, Incoming::new(source, summed()?)).await
         }
         Operation::CreateMultipartUpload => multipart::create(&store, &request).await,
         Operation::UploadPart => multipart::put_part(&store, &request, source, content()?).await,
-        Operation::UploadPartCopy => patiently(async move { multipart::copy_part(&store, &request).await }).await,
+        Operation::UploadPartCopy => with_keepalive(async move { multipart::copy_part(&store, &request).await }).await,
         Operation::ListParts => multipart::list_parts(&store, &request).await,
         Operation::ListMultipartUploads => multipart::list_uploads(&store, &request).await,
         Operation::AbortMultipartUpload => multipart::abort(&store, &request).await,
@@ -205,7 +208,7 @@ async fn perform(
             // The checksum of this request is that of the object, not of the body.
             let chosen =
                 multipart::chosen_parts(&Incoming::new(source, signed()?).xml("CompleteMultipartUpload").await?)?;
-            patiently(async move { multipart::complete(&store, &request, &chosen).await }).await
+            with_keepalive(async move { multipart::complete(&store, &request, &chosen).await }).await
         }
     }
 }

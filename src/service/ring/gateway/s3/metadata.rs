@@ -1,4 +1,4 @@
-//! What an object has beside its bytes, as labels of its file.
+//! Stores an object's metadata in the labels of its file.
 //!
 //! | label | content |
 //! |---|---|
@@ -14,7 +14,7 @@ use super::xml::Xml;
 use crate::service::ring::catalog::{Description, Labels};
 use hyper::header::{HeaderMap, HeaderName};
 
-/// The start of the headers that belong to the user.
+/// The prefix of user-defined metadata.
 const OWN: &str = "x-amz-meta-";
 
 /// Returns the labels that a request gives to a new object.
@@ -22,7 +22,7 @@ pub(super) fn labels_of(request: &S3Request) -> S3Result<Labels> {
     let is_kept = |name: &str| name.starts_with(OWN) || CONTENT_HEADERS.contains(&name);
     let mut labels =
         headers::labels_of(&request.headers, is_kept).map_err(|why| S3Error::bad("MetadataTooLarge", why))?;
-    // The framing is gone when the content is stored.
+    // `aws-chunked` describes only the transfer. The stored content is decoded.
     if let Some(all) = labels.attributes.remove("content-encoding") {
         let others = Vec::from_iter(all.split(',').filter(|it| !names_framing(it))).join(",");
         labels
@@ -48,8 +48,8 @@ pub(super) fn quoted(tag: &str) -> String {
     format!("\"{tag}\"")
 }
 
-/// Returns the ETag with its quotes. A file that S3 has not written gets a number of parts, because clients take a plain
-/// ETag for the MD5.
+/// Returns the ETag with its quotes. A file that was not written through S3 has no MD5. Its ETag ends in `-1` like that
+/// of a multipart upload, because clients would check a plain ETag against the content's MD5.
 pub(super) fn etag(file: &Description) -> String {
     file.labels.tag.as_deref().map_or_else(|| format!("\"{:.32}-1\"", file.root), quoted)
 }
@@ -76,7 +76,8 @@ pub(super) fn with_checksum(xml: Xml, checksum: Option<&Checksum>) -> Xml {
     checksum.into_iter().fold(xml, |xml, it| xml.with(&it.algorithm.element(), &it.value))
 }
 
-/// Adds the user's own headers. Any client of the ring can write labels, so no other name becomes a header.
+/// Adds the user-defined metadata. Any client of the ring can write labels, so a label with another name must never
+/// become a header.
 pub(super) fn set_own(headers: &mut HeaderMap, labels: &Labels) {
     for (name, value) in labels.attributes.iter().filter(|(name, _)| name.starts_with(OWN)) {
         HeaderName::try_from(name).into_iter().for_each(|name| set(headers, name, value));

@@ -19,8 +19,8 @@
 //! - The log decides each condition of a write, and whether the bucket exists.
 //! - Status 500 means that a write may have been done. After any other error, nothing was changed.
 //!
-//! **Buckets** are folders: a bucket exists while the name of any file begins with `s3/<bucket>/`. An empty file with that
-//! very name keeps an empty bucket. So backups, restores and rebuilds need not know about buckets.
+//! **Buckets** are folders: a bucket exists while the name of any file begins with `s3/<bucket>/`. An empty file with
+//! exactly that name keeps an empty bucket in existence. So backups, restores and rebuilds need not know about buckets.
 //!
 //! **Differences from MinIO.** `tests/python/s3/compare.py` sends seeded random requests to MinIO 2025-01-20 and to the
 //! ring, and compares the answers. It leaves out these cases:

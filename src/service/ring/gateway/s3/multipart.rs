@@ -6,7 +6,7 @@ use super::super::headers::set;
 use super::buckets::{ListOptions, ROWS_MAX, key_parameter};
 use super::checksum::{Algorithm, Checksum};
 use super::conditions;
-use super::error::{NO_UPLOAD, OVERTAKEN, S3Error, S3Result};
+use super::error::{ABORTED, NO_UPLOAD, S3Error, S3Result};
 use super::metadata::{checksum_of, checksum_type, labels_of, quoted, with_checksum, with_sums};
 use super::objects::{copied, source_of, stored};
 use super::payload::{Incoming, Payload, Source, Sums, checksum_header, named_algorithm};
@@ -33,7 +33,7 @@ const PART_BYTES_MIN: u64 = 5 << 20;
 /// Maximum number of attempts while parts are being replaced.
 const TRIES_MAX: usize = 3;
 
-/// What an upload keeps until its completion gives it the ETag.
+/// The tag of an unfinished upload. The completion replaces it by the ETag.
 #[derive(Default, Serialize, Deserialize)]
 struct UploadTag {
     /// Milliseconds since 1970.
@@ -70,10 +70,10 @@ impl Upload {
         Ok(Upload { object, id: PushId::from_upload_id(text).ok_or_else(S3Error::no_upload)? })
     }
 
-    /// Returns the upload's tag, at most `limit` parts behind the number `after`, and whether more follow.
+    /// Returns the upload's tag, at most `limit` parts whose numbers are above `after`, and whether more follow.
     async fn parts(&self, store: &Store, after: u16, limit: u16) -> S3Result<(UploadTag, Vec<UploadPart>, bool)> {
         let request = JsonRequest::Parts { name: self.object.name.clone(), upload: self.id, after, limit };
-        let lines = store.explained(&self.object.bucket, store.call(request).await).await?;
+        let lines = store.or_no_bucket(&self.object.bucket, store.call(request).await).await?;
         let (tag, has_more): (Option<String>, bool) = end_of(&lines)?;
         Ok((decoded(tag.as_deref()), rows_of(&lines)?, has_more))
     }
@@ -145,7 +145,7 @@ pub(super) async fn copy_part(store: &Store, request: &S3Request) -> S3Result<Xm
 pub(super) async fn abort(store: &Store, request: &S3Request) -> S3Result<Response> {
     let Upload { object, id } = Upload::of(request)?;
     let aborted = store.call(JsonRequest::AbortUpload { name: object.name, upload: id }).await;
-    store.explained(&object.bucket, aborted).await.map(|_| empty(StatusCode::NO_CONTENT))
+    store.or_no_bucket(&object.bucket, aborted).await.map(|_| empty(StatusCode::NO_CONTENT))
 }
 
 pub(super) async fn list_parts(store: &Store, request: &S3Request) -> S3Result<Response> {
@@ -175,7 +175,7 @@ pub(super) async fn list_uploads(store: &Store, request: &S3Request) -> S3Result
     let id_marker = request.parameter("upload-id-marker").filter(|id| !id.is_empty());
     store.check(Right::Read, &options.name_of(options.prefix))?;
     store.check_exists(&options.bucket).await?;
-    // By key and id. The common start of some keys has no id and no time.
+    // The first rows of the answer, by key and id. A common prefix has no id and no time.
     let (mut first, mut after) = (BTreeMap::<(String, String), Option<u64>>::new(), None);
     loop {
         let lines = store.call(JsonRequest::Uploads { prefix: options.name_of(options.prefix), after }).await?;
@@ -253,7 +253,7 @@ pub(super) fn chosen_parts(root: &Element) -> S3Result<Vec<ChosenPart>> {
     }
 }
 
-/// Returns the MD5 of the parts' MD5s, with their number behind it.
+/// Returns the ETag of the object: the MD5 of the parts' MD5s, followed by `-` and the number of parts.
 fn tag_of(chosen: &[ChosenPart]) -> String {
     let mut all = Md5::new();
     chosen.iter().for_each(|part| all.update(HEXLOWER.decode(part.md5.as_bytes()).unwrap_or_default()));
@@ -264,7 +264,7 @@ pub(super) async fn complete(store: &Store, request: &S3Request, chosen: &[Chose
     let (upload, mut tries) = (Upload::of(request)?, 1);
     let checksum = loop {
         match complete_once(store, request, &upload, chosen).await {
-            Err(error) if error.code == OVERTAKEN && tries < TRIES_MAX => tries += 1,
+            Err(error) if error.code == ABORTED && tries < TRIES_MAX => tries += 1,
             // The client may have missed the answer to an earlier completion.
             Err(error) if error.code == NO_UPLOAD => match store.find(&upload.object.name).await? {
                 Some(file) if file.upload == Some(upload.id) && file.labels.tag == Some(tag_of(chosen)) => {
@@ -317,10 +317,10 @@ async fn complete_once(
         folder: upload.object.bucket.folder().clone(),
     };
     let done = store.call(JsonRequest::CompleteUpload(end.into())).await;
-    conditions::decided(store, request, &upload.object, done).await.map(|_| checksum)
+    conditions::explain_conflict(store, request, &upload.object, done).await.map(|_| checksum)
 }
 
-/// Returns the stored part that has all that the client says about it.
+/// Returns the stored part with the number, the ETag and the checksums that the client names.
 fn stored_as<'p>(chosen: &ChosenPart, all: &'p [UploadPart]) -> S3Result<&'p UploadPart> {
     let fits = |part: &&UploadPart| {
         let PartTag { md5, checksum, .. } = decoded(part.tag.as_deref());

@@ -4,7 +4,7 @@ use super::super::bodies::{ResponseBody, streamed, whole};
 use super::super::failover_read::FailoverRead;
 use super::super::headers::{ByteRange, CONTENT_HEADERS, describe, requested_range, set};
 use super::conditions::{self, is_unmodified};
-use super::error::{BAD_RANGE, CONFLICT, NO_KEY, OVERTAKEN, S3Error, S3Result};
+use super::error::{ABORTED, BAD_RANGE, CONFLICT, NO_KEY, S3Error, S3Result};
 use super::metadata::{
     checksum_of, etag, labels_of, of_whole, quoted, set_checksum, set_own, with_checksum, with_sums,
 };
@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 const SMALL_BYTES: u64 = 64 << 10;
 /// Maximum number of attempts to read or copy an object that is being replaced.
 const TRIES_MAX: usize = 5;
-/// The bucket of a longer object is checked before the body, too.
+/// For a larger object, the bucket is looked up before the body is read, so that a missing bucket wastes no upload.
 const CHECKED_ABOVE_BYTES: u64 = 256 << 10;
 /// Maximum number of objects in one request.
 const DELETES_MAX: usize = 1000;
@@ -43,19 +43,20 @@ pub(super) async fn get(store: &Store, request: &S3Request) -> S3Result<Response
     let object = request.object()?;
     for _ in 1..TRIES_MAX {
         match get_once(store, request, &object).await {
-            Err(error) if error.code == OVERTAKEN => {}
+            Err(error) if error.code == ABORTED => {}
             answer => return answer,
         }
     }
     get_once(store, request, &object).await
 }
 
-/// Returns the range to ask for at once, unless the answer must first depend on the object.
+/// Returns the range if it can be requested together with the metadata, which saves a round trip. Returns `None` if the
+/// bytes to send depend on the object's size or on a condition.
 fn likely_range(request: &S3Request) -> Option<(u64, u64)> {
     let may_send_less =
         ["if-none-match", "if-modified-since", "if-range"].iter().any(|it| request.header(it).is_some());
     let range = request.header("range");
-    // A range that counts from the end moves with the size.
+    // Detect a suffix range by resolving it for two sizes: only its offset depends on the size.
     let [first, second] = [2 * SIZE_MAX, 4 * SIZE_MAX].map(|size| requested_range(range, size).within(size));
     first.filter(|it| request.method == Method::GET && !may_send_less && second.is_some_and(|other| other.0 == it.0))
 }
@@ -70,7 +71,7 @@ async fn get_once(store: &Store, request: &S3Request, object: &Object) -> S3Resu
         None => (store.describe(object).await?, None),
     };
     if is_unmodified(request, "", &file)? {
-        return Ok(headed(request, &file, None, whole(Bytes::new())));
+        return Ok(with_file_headers(request, &file, None, whole(Bytes::new())));
     }
     let is_same = request.header("if-range").is_none_or(|given| given == etag(&file));
     let range = requested_range(request.header("range").filter(|_| is_same), file.size);
@@ -85,7 +86,7 @@ async fn get_once(store: &Store, request: &S3Request, object: &Object) -> S3Resu
         Some(reading) => body_of(reading, length).await?,
         None => body_of(store.read(&object.name, (offset, length), file.version).await?, length).await?,
     };
-    Ok(headed(request, &file, Some(range), body))
+    Ok(with_file_headers(request, &file, Some(range), body))
 }
 
 async fn body_of(mut reading: FailoverRead, length: u64) -> S3Result<ResponseBody> {
@@ -99,7 +100,12 @@ async fn body_of(mut reading: FailoverRead, length: u64) -> S3Result<ResponseBod
     Ok(whole(all))
 }
 
-fn headed(request: &S3Request, file: &Description, range: Option<ByteRange>, body: ResponseBody) -> Response {
+fn with_file_headers(
+    request: &S3Request,
+    file: &Description,
+    range: Option<ByteRange>,
+    body: ResponseBody,
+) -> Response {
     let mut response = describe(file, range, body);
     let headers = response.headers_mut();
     set(headers, header::ETAG, etag(file));
@@ -112,7 +118,7 @@ fn headed(request: &S3Request, file: &Description, range: Option<ByteRange>, bod
         let name = CONTENT_HEADERS.into_iter().find(|name| parameter.strip_prefix("response-") == Some(name));
         name.into_iter().for_each(|name| set(headers, name, value));
     }
-    // A client would compare the checksum with the bytes of its range.
+    // Only for the whole object, because a client would compare the checksum with the bytes of its range.
     if range == Some(ByteRange::Whole) && request.header("x-amz-checksum-mode") == Some("ENABLED") {
         set_checksum(headers, checksum_of(&file.labels).as_ref());
     }
@@ -156,7 +162,7 @@ async fn write(
         target: PushTarget::InFolder(object.bucket.folder().clone()),
     };
     let pushed = store.push(push, incoming, |sums| of_whole(labels, sums)).await;
-    conditions::decided(store, request, object, pushed).await
+    conditions::explain_conflict(store, request, object, pushed).await
 }
 
 /// Finds the object that a copy reads, and checks the conditions on it.
@@ -188,13 +194,13 @@ pub(super) async fn copy(store: &Store, request: &S3Request) -> S3Result<Xml> {
     };
     for _ in 1..TRIES_MAX {
         match copy_once(store, request, &target, labels.clone()).await {
-            Err(error) if [CONFLICT, OVERTAKEN].contains(&error.code) => {}
+            Err(error) if [CONFLICT, ABORTED].contains(&error.code) => {}
             done => return done,
         }
     }
     // Clients repeat a request after status 503, but not after a conflict.
-    let overtaken = |error: S3Error| if error.code == CONFLICT { S3Error::from(ClientError::Changed) } else { error };
-    copy_once(store, request, &target, labels).await.map_err(overtaken)
+    let aborted = |error: S3Error| if error.code == CONFLICT { S3Error::from(ClientError::Changed) } else { error };
+    copy_once(store, request, &target, labels).await.map_err(aborted)
 }
 
 /// Without `labels`, the target gets those of the source.
@@ -205,7 +211,7 @@ async fn copy_once(store: &Store, request: &S3Request, target: &Object, labels: 
         return Err(S3Error::bad("InvalidRequest", "a copy onto itself needs x-amz-metadata-directive: REPLACE"));
     }
     let expected = match is_itself {
-        // Always the version that was read. Otherwise the old bytes could replace a write that comes in between.
+        // Always demand the version that was read. Otherwise the old bytes could overwrite a concurrent write.
         true => conditions::expected_of(request, Some(&file))?,
         false => conditions::expected(store, request, target).await?,
     };
@@ -223,7 +229,8 @@ async fn copy_once(store: &Store, request: &S3Request, target: &Object, labels: 
     Ok(with_checksum(copied("CopyObjectResult", &quoted(&sums.md5)), sums.checksum.as_ref()))
 }
 
-/// Deletes a file if it is as `expected`. Returns whether there was one.
+/// Deletes a file if it has the `expected` version. Returns whether there was one; in S3, deleting a missing object
+/// succeeds.
 async fn delete_file(store: &Store, name: FileName, expected: Option<ExpectedVersion>) -> S3Result<bool> {
     let request = match expected {
         None => RingRequest::Delete(name),
@@ -240,7 +247,7 @@ pub(super) async fn delete(store: &Store, request: &S3Request) -> S3Result<Respo
     let object = request.object()?;
     store.check(Right::Write, object.name.as_str())?;
     let deleted = delete_file(store, object.name.clone(), conditions::expected(store, request, &object).await?).await;
-    if !conditions::decided(store, request, &object, deleted).await? {
+    if !conditions::explain_conflict(store, request, &object, deleted).await? {
         store.check_exists(&object.bucket).await?;
     }
     Ok(empty(StatusCode::NO_CONTENT))
@@ -253,7 +260,7 @@ fn object_to_delete(object: &Element) -> S3Result<(String, Option<String>)> {
         return Err(S3Error::unsupported("versions"));
     }
     let key = object.text_of("Key")?.ok_or_else(|| malformed("an object has no key"))?;
-    // The answer repeats each key.
+    // The answer repeats each key, so an overlong key would inflate it.
     if key.len() > NAME_BYTES_MAX {
         return Err(S3Error::bad("KeyTooLongError", format!("a key has more than {NAME_BYTES_MAX} bytes")));
     }
@@ -279,7 +286,7 @@ pub(super) async fn delete_many(store: &Store, bucket: &Bucket, incoming: Incomi
     let root = incoming.xml("Delete").await?;
     root.check_children(|name| name == "Object" || name == "Quiet")?;
     let objects = root.all("Object").map(object_to_delete).collect::<S3Result<Vec<_>>>()?;
-    let is_quiet = root.text_of("Quiet")?.is_some_and(|quiet| quiet.trim().eq_ignore_ascii_case("true"));
+    let is_idle = root.text_of("Quiet")?.is_some_and(|quiet| quiet.trim().eq_ignore_ascii_case("true"));
     if !(1..=DELETES_MAX).contains(&objects.len()) {
         return Err(malformed(format!("it must name 1 to {DELETES_MAX} objects")));
     }
@@ -287,7 +294,7 @@ pub(super) async fn delete_many(store: &Store, bucket: &Bucket, incoming: Incomi
     let mut results = vec![Ok(()); objects.len()];
     let (mut waiting, mut running, mut may_go_on) = (objects.iter().cloned().enumerate(), JoinSet::new(), true);
     loop {
-        // Without a majority, each further object would wait for seconds.
+        // Stop after a server error. Without a majority, each further object would wait for seconds.
         while may_go_on
             && running.len() < PARALLEL_DELETES
             && let Some((at, (key, tag))) = waiting.next()
@@ -306,7 +313,7 @@ pub(super) async fn delete_many(store: &Store, bucket: &Bucket, incoming: Incomi
         return Err(S3Error { status: StatusCode::INTERNAL_SERVER_ERROR, code: "InternalError", message: why.into() });
     }
     let row = |((key, _), result): (&(String, _), S3Result<()>)| match result {
-        Ok(()) => (!is_quiet).then(|| Xml::new("Deleted").with("Key", key)),
+        Ok(()) => (!is_idle).then(|| Xml::new("Deleted").with("Key", key)),
         Err(error) => Some(Xml::new("Error").with("Key", key).with("Code", error.code).with("Message", error.message)),
     };
     Ok(of_xml(Xml::new("DeleteResult").with_all(objects.iter().zip(results).filter_map(row))))

@@ -32,9 +32,9 @@ pub(super) enum Operation {
     AbortMultipartUpload,
 }
 
-// Names in these lists are apart by spaces. A `*` stands for any end.
+// These lists separate names by spaces. A trailing `*` matches any suffix.
 
-/// Headers that only sign or trace a request, or offer something.
+/// Headers that do not change what a request does: they sign or trace it, or are hints that a server may ignore.
 const HARMLESS: &str = "x-amz-api-version x-amz-cf-* x-amz-content-sha256 x-amz-date x-amz-request-payer x-amz-te \
     x-amz-user-agent x-amz-checksum-mode x-amz-optional-object-attributes";
 const CHECKSUMS: &str = "x-amz-checksum-crc32 x-amz-checksum-crc32c x-amz-checksum-crc64nvme x-amz-checksum-sha1 \
@@ -122,7 +122,7 @@ impl Operation {
         })
     }
 
-    /// Returns the parameters, and the lists of the `x-amz-` headers.
+    /// Returns the parameters that the operation supports, and the lists of the `x-amz-` headers that it supports.
     fn honours(self) -> (&'static str, &'static [&'static str]) {
         use Operation::*;
         match self {

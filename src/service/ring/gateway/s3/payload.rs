@@ -4,7 +4,7 @@
 
 use super::super::bodies;
 use super::super::failover_read::FailoverRead;
-use super::checksum::{Algorithm, Checksum, Summer};
+use super::checksum::{Algorithm, Checksum, ChecksumHasher};
 use super::chunks::Chunks;
 use super::error::{S3Error, S3Result};
 use super::request::S3Request;
@@ -26,10 +26,11 @@ const BATCH_BYTES: usize = 512 << 10;
 const BATCH_TIME: Duration = Duration::from_millis(500);
 /// A larger batch is hashed on another thread, so that it delays no other connection.
 const INLINE_BYTES_MAX: usize = 64 << 10;
-/// Each byte of a client buys so much time. A slower client would hold its reserved disk space for ever.
+/// The time that a client may take for each byte, on average. A slower client could hold its reserved disk space for
+/// ever.
 const TIME_FOR_BYTE: Duration = Duration::from_millis(1);
 
-/// See the module.
+/// Decodes and checks one body, block by block.
 pub(super) struct Payload {
     /// The announced length of the content in bytes, and how much has come.
     size: u64,
@@ -39,7 +40,7 @@ pub(super) struct Payload {
     claimed_md5: Option<Vec<u8>>,
     /// The hash so far, and the one that the signature covers.
     sha256: Option<(Context, Vec<u8>)>,
-    summer: Option<Summer>,
+    hasher: Option<ChecksumHasher>,
     claimed_sum: ClaimedSum,
 }
 
@@ -98,10 +99,11 @@ impl Payload {
     /// Takes plain bytes, of which only the length is known.
     pub(super) fn of_size(size: u64) -> Self {
         let (md5, claimed_sum) = (Md5::new(), ClaimedSum::Nowhere);
-        Payload { size, taken: 0, chunks: None, md5, claimed_md5: None, sha256: None, summer: None, claimed_sum }
+        Payload { size, taken: 0, chunks: None, md5, claimed_md5: None, sha256: None, hasher: None, claimed_sum }
     }
 
-    /// Takes the body of a request whose signature says `signed` about it. Ignores the request's checksum.
+    /// Prepares the checks of a request's body. `signed` is the signed value of `x-amz-content-sha256`, and selects the
+    /// framing. The request's checksum is checked only after [`Payload::with_checksum_of`].
     pub(super) fn of(
         request: &S3Request,
         signed: &str,
@@ -137,7 +139,7 @@ impl Payload {
         Ok(Payload { chunks, sha256, claimed_md5, ..Payload::of_size(size) })
     }
 
-    /// Also checks the checksum that the request gives, in a header or behind the body.
+    /// Also checks the checksum that the request gives, in a header or in the trailer.
     pub(super) fn with_checksum_of(mut self, request: &S3Request) -> S3Result<Self> {
         let algorithm = match (checksum_header(request)?, request.header("x-amz-trailer")) {
             (None, None) => None,
@@ -158,7 +160,9 @@ impl Payload {
 
     /// Also computes this checksum.
     pub(super) fn summing(mut self, algorithm: Option<Algorithm>) -> S3Result<Self> {
-        match algorithm.map(|wanted| (wanted, self.summer.get_or_insert_with(|| Summer::new(wanted)).algorithm())) {
+        match algorithm
+            .map(|wanted| (wanted, self.hasher.get_or_insert_with(|| ChecksumHasher::new(wanted)).algorithm()))
+        {
             Some((wanted, given)) if wanted != given => {
                 Err(invalid(&format!("the checksum must be {}, not {}", wanted.name(), given.name())))
             }
@@ -184,7 +188,7 @@ impl Payload {
             }
             self.md5.update(&bytes);
             self.sha256.iter_mut().for_each(|(context, _)| context.update(&bytes));
-            self.summer.iter_mut().for_each(|summer| summer.add(&bytes));
+            self.hasher.iter_mut().for_each(|hasher| hasher.add(&bytes));
             content.push(bytes);
         }
         Ok(())
@@ -192,7 +196,7 @@ impl Payload {
 
     /// Ends the body. Until this has succeeded, nothing of the content may be used.
     pub(super) fn finish(self) -> S3Result<Sums> {
-        let Payload { size, taken, chunks, md5, claimed_md5, sha256, summer, claimed_sum } = self;
+        let Payload { size, taken, chunks, md5, claimed_md5, sha256, hasher, claimed_sum } = self;
         let trailer = if let ClaimedSum::Trailer(algorithm) = claimed_sum { Some(algorithm.header()) } else { None };
         let trailer = chunks.map(|chunks| chunks.finish(trailer)).transpose()?.flatten();
         if taken < size {
@@ -203,7 +207,7 @@ impl Payload {
         if sha256.is_some_and(|(context, signed)| context.finish().as_ref() != signed) {
             return differs("XAmzContentSHA256Mismatch", "x-amz-content-sha256");
         }
-        let (md5, checksum) = (md5.finalize(), summer.map(Summer::finish));
+        let (md5, checksum) = (md5.finalize(), hasher.map(ChecksumHasher::finish));
         if claimed_md5.is_some_and(|claimed| claimed != md5[..]) {
             return differs("BadDigest", "Content-MD5");
         }
@@ -222,22 +226,22 @@ pub(super) fn names_framing(encodings: &str) -> bool {
 
 /// Where the bytes come from.
 pub(super) enum Source<'b> {
-    /// With the time for which the client may be silent.
+    /// The request's body, and the time for which the client may be silent.
     Client(&'b mut Body, Duration),
     Ring(Box<FailoverRead>),
 }
 
-/// See the module.
+/// The content of a write, read in batches that have passed through a [`Payload`].
 pub(super) struct Incoming<'b> {
     source: Source<'b>,
     size: u64,
-    /// By how much the client is behind its lowest rate.
+    /// How far the client lags behind the lowest allowed rate.
     delay: Duration,
     /// `None` after the last batch.
     payload: Option<Box<Payload>>,
 }
 
-/// Some bytes of the content. The last batch has the sums, which vouch for all batches.
+/// Some bytes of the content. Only the last batch has the sums, and they prove that all batches have passed the checks.
 pub(super) struct Batch {
     pub(super) content: Vec<Bytes>,
     pub(super) sums: Option<Sums>,
@@ -257,18 +261,18 @@ impl<'b> Incoming<'b> {
         let (mut inputs, mut bytes, mut has_ended, began) = (Vec::new(), 0, false, Instant::now());
         while !has_ended && bytes < BATCH_BYTES && began.elapsed() < BATCH_TIME {
             let input = match &mut self.source {
-                Source::Client(body, patience) => {
-                    let asked = Instant::now();
-                    let input = match bodies::next(body, *patience).await {
-                        // Clients repeat a request only after this code.
-                        Err(stall) if asked.elapsed() >= *patience => {
+                Source::Client(body, time_limit) => {
+                    let waiting_since = Instant::now();
+                    let input = match bodies::next(body, *time_limit).await {
+                        // SDKs retry a stalled upload only if it has this error code.
+                        Err(stall) if waiting_since.elapsed() >= *time_limit => {
                             return Err(S3Error::bad("RequestTimeout", stall.to_string()));
                         }
                         input => input?,
                     };
-                    let bought = TIME_FOR_BYTE * input.as_ref().map_or(u32::MAX, |bytes| bytes.len() as u32);
-                    self.delay = (self.delay + asked.elapsed()).saturating_sub(bought);
-                    if self.delay > *patience {
+                    let credit = TIME_FOR_BYTE * input.as_ref().map_or(u32::MAX, |bytes| bytes.len() as u32);
+                    self.delay = (self.delay + waiting_since.elapsed()).saturating_sub(credit);
+                    if self.delay > *time_limit {
                         return Err(S3Error::bad(
                             "RequestTimeout",
                             "the body must come with at least 1,000 bytes a second",
@@ -322,7 +326,7 @@ mod tests {
     const SHA256_OF_ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
     const FRAMED: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
 
-    fn judged(signed: &str, headers: &[(&str, &str)], body: &'static str) -> Result<String, &'static str> {
+    fn outcome(signed: &str, headers: &[(&str, &str)], body: &'static str) -> Result<String, &'static str> {
         let request = request("PUT /abc/k", &[&[("content-length", "3")], headers].concat()).unwrap();
         let check = || {
             let mut payload = Payload::of(&request, signed, || None)?.with_checksum_of(&request)?;
@@ -336,17 +340,17 @@ mod tests {
     fn each_claim_about_a_body_must_hold() {
         let (md5, crc) = (("content-md5", "kAFQmDzST7DWlj99KOF/cg=="), ("x-amz-checksum-crc32", "NSRBwg=="));
         let right = Ok("900150983cd24fb0d6963f7d28e17f72".to_owned());
-        assert_eq!(judged(SHA256_OF_ABC, &[md5, crc], "abc"), right);
-        assert_eq!(judged(SHA256_OF_ABC, &[], "abd"), Err("XAmzContentSHA256Mismatch"));
-        assert_eq!([md5, crc].map(|sum| judged(UNSIGNED, &[sum], "abd")), [Err("BadDigest"), Err("BadDigest")]);
+        assert_eq!(outcome(SHA256_OF_ABC, &[md5, crc], "abc"), right);
+        assert_eq!(outcome(SHA256_OF_ABC, &[], "abd"), Err("XAmzContentSHA256Mismatch"));
+        assert_eq!([md5, crc].map(|sum| outcome(UNSIGNED, &[sum], "abd")), [Err("BadDigest"), Err("BadDigest")]);
         assert_eq!(
-            ["ab", "abcd"].map(|body| judged(UNSIGNED, &[], body)),
+            ["ab", "abcd"].map(|body| outcome(UNSIGNED, &[], body)),
             [Err("IncompleteBody"), Err("IncompleteBody")]
         );
         let trailer = [("x-amz-decoded-content-length", "3"), ("x-amz-trailer", crc.0)];
-        assert_eq!(judged(FRAMED, &trailer, "3\r\nabc\r\n0\r\nx-amz-checksum-crc32:NSRBwg==\r\n\r\n"), right);
+        assert_eq!(outcome(FRAMED, &trailer, "3\r\nabc\r\n0\r\nx-amz-checksum-crc32:NSRBwg==\r\n\r\n"), right);
         assert_eq!(
-            judged(FRAMED, &trailer, "3\r\nabd\r\n0\r\nx-amz-checksum-crc32:NSRBwg==\r\n\r\n"),
+            outcome(FRAMED, &trailer, "3\r\nabd\r\n0\r\nx-amz-checksum-crc32:NSRBwg==\r\n\r\n"),
             Err("BadDigest")
         );
     }
@@ -356,7 +360,7 @@ mod tests {
         for header in
             [("content-encoding", "gzip, aws-chunked"), ("x-amz-trailer", "x"), ("x-amz-decoded-content-length", "0")]
         {
-            assert_eq!(judged(UNSIGNED, &[header], "0\r\n"), Err("InvalidRequest"), "{header:?}");
+            assert_eq!(outcome(UNSIGNED, &[header], "0\r\n"), Err("InvalidRequest"), "{header:?}");
         }
     }
 
@@ -364,9 +368,9 @@ mod tests {
     fn a_client_that_stays_below_the_lowest_rate_is_given_up() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let result = |bytes: usize| {
-            let (mut body, patience) = (Body::from(vec![0; bytes]), Duration::from_secs(30));
-            let mut incoming = Incoming::new(Source::Client(&mut body, patience), Payload::of_size(bytes as u64));
-            incoming.delay = patience + Duration::from_secs(1);
+            let (mut body, time_limit) = (Body::from(vec![0; bytes]), Duration::from_secs(30));
+            let mut incoming = Incoming::new(Source::Client(&mut body, time_limit), Payload::of_size(bytes as u64));
+            incoming.delay = time_limit + Duration::from_secs(1);
             runtime.block_on(incoming.next()).map(drop).map_err(|error| error.code)
         };
         assert_eq!([result(500), result(50_000)], [Err("RequestTimeout"), Ok(())]);

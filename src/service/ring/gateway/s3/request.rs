@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
-/// The start of the names of all buckets in the ring.
+/// The prefix of the names of all buckets in the ring.
 pub const ROOT: &str = crate::service::ring::name::S3_ROOT;
-/// The parameters that sign an address.
+/// The parameters that carry the signature of a presigned URL.
 const SIGNING: [&str; 9] = [
     "AWSAccessKeyId",
     "Expires",
@@ -41,9 +41,9 @@ pub(super) struct S3Request {
     hosted: Option<String>,
     /// All parameters, decoded.
     pub(super) query: BTreeMap<String, String>,
-    /// With the headers that a signed address carries as parameters.
+    /// Includes the headers that a presigned URL carries as parameters.
     pub(super) headers: HeaderMap,
-    /// The names of these.
+    /// The names of the headers that came as parameters.
     pub(super) from_query: Vec<HeaderName>,
 }
 
@@ -183,7 +183,7 @@ impl Bucket {
         folder.map(Bucket).ok_or_else(|| S3Error::bad("InvalidBucketName", why))
     }
 
-    /// Returns the start of the names of all its objects.
+    /// Returns the prefix of the names of all its objects.
     pub(super) fn folder(&self) -> &FileName {
         &self.0
     }
@@ -214,7 +214,7 @@ impl Object {
     }
 }
 
-/// A name under which clients reach the front.
+/// A host name under which clients reach the server.
 #[derive(Clone, Debug)]
 pub struct HostName(String);
 
@@ -237,7 +237,7 @@ impl FromStr for HostName {
 /// Returns the bucket in the value of a header `Host`, or `None` if the bucket stands in the path.
 fn bucket_in(host: &str, own: &[HostName]) -> S3Result<Option<String>> {
     let name = normalised_host(host.split(':').next().unwrap_or_default());
-    // Neither an address nor a name of one label has room for a bucket.
+    // Neither an IP address nor a name with a single label can contain a bucket.
     if host.starts_with('[') || !name.contains('.') || name.parse::<Ipv4Addr>().is_ok() {
         return Ok(None);
     }

@@ -16,10 +16,10 @@ use tokio::time::timeout;
 pub(super) type Response = hyper::Response<ResponseBody>;
 
 const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
-/// Long work gets its real status within this time, which is longer than a node waits for a majority.
+/// Work that ends within this time is answered with its real status. This is longer than a node waits for a majority.
 const STATUS_WITHIN: Duration = Duration::from_secs(10);
-/// Pause between two spaces.
-const SPACE_PAUSE: Duration = Duration::from_secs(2);
+/// Interval of the spaces that keep the client waiting after that.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn empty(status: StatusCode) -> Response {
     let mut response = Response::new(whole(Bytes::new()));
@@ -49,7 +49,7 @@ pub(super) fn of_error(error: &S3Error) -> Response {
 
 /// Answers with the result of `work`. If that takes long, the client gets status 200 and spaces first, so that it goes on
 /// waiting. An error then stands in the body, as S3 defines it for copies and completions.
-pub(super) async fn patiently(work: impl Future<Output = S3Result<Xml>> + Send + 'static) -> S3Result<Response> {
+pub(super) async fn with_keepalive(work: impl Future<Output = S3Result<Xml>> + Send + 'static) -> S3Result<Response> {
     let mut work = Box::pin(work);
     match timeout(STATUS_WITHIN, &mut work).await {
         Ok(result) => result.map(of_xml),
@@ -59,12 +59,13 @@ pub(super) async fn patiently(work: impl Future<Output = S3Result<Xml>> + Send +
 
 fn with_spaces(mut work: impl Future<Output = S3Result<Xml>> + Send + Unpin + 'static) -> Response {
     let (mut sender, body) = Channel::new(1);
-    // The body owns the task. So the work ends with its client at once, and cannot undo that client's next write.
+    // The body owns the task, so the work is cancelled as soon as the client disconnects. Otherwise it could finish
+    // late, and overwrite that client's next write.
     let mut task = JoinSet::new();
     task.spawn(async move {
         let mut filler = DECLARATION;
         while sender.send_data(Bytes::from_static(filler.as_bytes())).await.is_ok() {
-            if let Ok(result) = timeout(SPACE_PAUSE, &mut work).await {
+            if let Ok(result) = timeout(KEEPALIVE_INTERVAL, &mut work).await {
                 let text = result.unwrap_or_else(|error| error_xml(&error)).into_text();
                 return drop(sender.send_data(text.into()).await);
             }
@@ -83,7 +84,7 @@ pub(super) fn timestamp(ms: u64) -> impl Display {
     humantime::format_rfc3339_millis(time_of(ms / 1000 * 1000))
 }
 
-/// Returns the one owner of everything.
+/// Returns the owner of a bucket, an object or an upload. This server has only one.
 pub(super) fn owner(element: &'static str) -> Xml {
     Xml::new(element).with("ID", "nodewright").with("DisplayName", "nodewright")
 }

@@ -25,7 +25,7 @@ const EMPTY_HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca49599
 pub(super) const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 /// The most by which the clocks of a client and of this machine may differ.
 const SKEW_MAX: Duration = Duration::from_secs(15 * 60);
-/// The longest life of an address of version 4, in seconds.
+/// The longest validity of a presigned URL of version 4, in seconds.
 const LIFE_MAX: u64 = 7 * 24 * 3600;
 
 /// What a request says about its signature. Only [`Claim::is_signed_by`] proves it.
@@ -72,10 +72,10 @@ fn time_of(stamp: &str) -> Option<SystemTime> {
     humantime::parse_rfc3339(&text).ok().filter(|_| stamp.len() == 16)
 }
 
-/// Returns the line of a header in a signed text. With `squeezes`, several spaces count as one.
-fn header_line(request: &S3Request, name: &str, squeezes: bool) -> Vec<u8> {
+/// Returns the line of a header in a signed text. With `collapses_spaces`, several spaces count as one.
+fn header_line(request: &S3Request, name: &str, collapses_spaces: bool) -> Vec<u8> {
     let values = request.headers.get_all(name).iter().map(|value| match value.as_bytes().trim_ascii() {
-        value if squeezes => {
+        value if collapses_spaces => {
             Vec::from_iter(value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty())).join(&b' ')
         }
         value => value.to_vec(),
@@ -136,7 +136,8 @@ impl Claim {
         {
             return Err(incomplete("scope"));
         }
-        // Otherwise the holder of an address for an upload could turn it into a copy of another object.
+        // Each `x-amz-` header must be signed. Otherwise the holder of a presigned upload could turn it into a copy of
+        // another object.
         let sent = request.headers.keys().filter(|name| !request.from_query.contains(name)).map(|name| name.as_str());
         let mut needed =
             sent.filter(|name| name.starts_with("x-amz-") && *name != "x-amz-content-sha256").chain(["host"]);
@@ -144,7 +145,8 @@ impl Claim {
             return Err(S3Error::denied(format!("the header {name} is not signed")));
         }
         let names = Vec::from_iter(signed.split(';'));
-        // A stranger could otherwise repeat the name of one long header thousands of times.
+        // The names must be sorted and unique. Otherwise an unauthenticated client could list one long header thousands
+        // of times, and have it hashed each time.
         if !names.is_sorted_by(|a, b| a < b) || names.iter().any(|name| name.contains(char::is_uppercase)) {
             return Err(incomplete("SignedHeaders"));
         }
@@ -179,7 +181,7 @@ impl Claim {
         if now.duration_since(UNIX_EPOCH).unwrap_or_default() > Duration::from_secs(expires) {
             return Err(expired());
         }
-        // A second line of such a header would be stored, too.
+        // Sign all lines of these headers, because a second line would be stored too.
         let [md5, kind] = ["content-md5", "content-type"].map(|name| {
             Vec::from_iter(request.headers.get_all(name).iter().map(|it| String::from_utf8_lossy(it.as_bytes())))
                 .join(",")
@@ -200,7 +202,7 @@ impl Claim {
                 value,
             ]);
         }
-        // Clients sign a bucket with or without a slash behind it.
+        // Clients sign the path of a bucket with or without a trailing slash.
         let (bucket, key) = request.place();
         let paths = [request.raw_place()].into_iter().chain(key.is_empty().then(|| format!("/{bucket}/")));
         Ok(Claim {
@@ -216,7 +218,7 @@ impl Claim {
         if self.scope.is_some() { SignatureVersion::V4 } else { SignatureVersion::V2 }
     }
 
-    /// Checks the signature, in a time that says nothing about the right one. `secret` is that of a signing key.
+    /// Checks the signature in constant time. `secret` is that of a signing key.
     pub(super) fn is_signed_by(&self, secret: &[u8]) -> bool {
         let (key, encoding) = match &self.scope {
             Some((_, scope)) => (key_of_scope(secret, scope), HEXLOWER),
@@ -245,7 +247,7 @@ impl ChunkSigner {
         self.check("PAYLOAD", &format!("{EMPTY_HASH}\n{}", HEXLOWER.encode(sum)), given)
     }
 
-    /// Checks the lines behind the last chunk.
+    /// Checks the trailer, which follows the last chunk.
     pub(super) fn check_trailer(&mut self, lines: &str, given: &str) -> S3Result<()> {
         self.check("TRAILER", &hash(lines.as_bytes()), given)
     }
@@ -279,14 +281,15 @@ impl KeySource for FromNodes {
         Box::pin(async move {
             let read = nodes.ask(&request).await;
             let failure = read.as_ref().err().map(ToString::to_string);
-            // Strangers must not learn addresses of nodes, so only the operator gets the reason.
+            // Unauthenticated clients must not learn the nodes' addresses, so the reason goes only to the log, once for
+            // each outage.
             let before =
                 std::mem::replace(&mut *last_failure.lock().unwrap_or_else(PoisonError::into_inner), failure.clone());
             if let (None, Some(why)) = (before, failure) {
                 log::warn!(target: "nodewright::s3", "the access keys cannot be read, so all requests are refused: {why}");
             }
-            let (mut lines, link) = read.ok()?;
-            nodes.give_back(link);
+            let (mut lines, connection) = read.ok()?;
+            nodes.release(connection);
             lines.pop();
             KeyRing::decode(&HEXLOWER.decode(lines.concat().as_bytes()).ok()?)
         })
@@ -345,7 +348,7 @@ pub(super) mod tests {
     }
 
     /// Returns the code of the error, so many seconds after the signing.
-    fn judged(line: &str, headers: &[(&str, &str)], seconds: i64) -> &'static str {
+    fn outcome(line: &str, headers: &[(&str, &str)], seconds: i64) -> &'static str {
         let now = UNIX_EPOCH + Duration::from_secs((1_369_353_600 + seconds) as u64);
         match request(line, headers).and_then(|request| Claim::read(&request, now)) {
             Ok(claim) if claim.scope.is_some() && claim.is_signed_by(format!("AWS4{SECRET}").as_bytes()) => "ok",
@@ -365,15 +368,15 @@ pub(super) mod tests {
             [HOST, ("x-amz-content-sha256", EMPTY_HASH), ("x-amz-date", STAMP), ("authorization", &authorization)];
         let with = |more: &[(&'static str, &'static str)]| [&sent[..], more].concat();
         let right = with(&[("range", "bytes=0-9")]);
-        assert_eq!([-900, 0, 900].map(|seconds| judged("GET /test.txt", &right, seconds)), ["ok"; 3]);
-        assert_eq!([-901, 901].map(|seconds| judged("GET /test.txt", &right, seconds)), ["RequestTimeTooSkewed"; 2]);
+        assert_eq!([-900, 0, 900].map(|seconds| outcome("GET /test.txt", &right, seconds)), ["ok"; 3]);
+        assert_eq!([-901, 901].map(|seconds| outcome("GET /test.txt", &right, seconds)), ["RequestTimeTooSkewed"; 2]);
         for line in ["PUT /test.txt", "GET /test.txT", "GET /test.txt?uploads", "GET /test.txt?x-amz-acl=private"] {
-            assert_eq!(judged(line, &right, 0), "SignatureDoesNotMatch", "{line}");
+            assert_eq!(outcome(line, &right, 0), "SignatureDoesNotMatch", "{line}");
         }
-        assert_eq!(judged("GET /test.txt", &with(&[("range", "bytes=0-8")]), 0), "SignatureDoesNotMatch");
+        assert_eq!(outcome("GET /test.txt", &with(&[("range", "bytes=0-8")]), 0), "SignatureDoesNotMatch");
         let copying = with(&[("range", "bytes=0-9"), ("x-amz-copy-source", "a/b")]);
-        assert_eq!(judged("GET /test.txt", &copying, 0), "AccessDenied");
-        assert_eq!(judged("GET /test.txt", &[HOST], 0), "AccessDenied");
+        assert_eq!(outcome("GET /test.txt", &copying, 0), "AccessDenied");
+        assert_eq!(outcome("GET /test.txt", &[HOST], 0), "AccessDenied");
     }
 
     #[test]
@@ -383,10 +386,10 @@ pub(super) mod tests {
              %2Faws4_request&X-Amz-Date={STAMP}&X-Amz-Expires=86400&X-Amz-SignedHeaders=host\
              &X-Amz-Signature=aeeed9bbccd4d02ee5c0109b86d86835f995330da4c265957d157751f604d404"
         );
-        let at = |seconds| judged(&line, &[HOST], seconds);
+        let at = |seconds| outcome(&line, &[HOST], seconds);
         assert_eq!([0, 86_400, 86_401, -901].map(at), ["ok", "ok", "AccessDenied", "AccessDenied"]);
-        assert_eq!(judged(&line.replace("86400", "86401"), &[HOST], 0), "SignatureDoesNotMatch");
-        assert_eq!(judged(&line, &[("host", "other")], 0), "SignatureDoesNotMatch");
+        assert_eq!(outcome(&line.replace("86400", "86401"), &[HOST], 0), "SignatureDoesNotMatch");
+        assert_eq!(outcome(&line, &[("host", "other")], 0), "SignatureDoesNotMatch");
     }
 
     #[test]
@@ -394,9 +397,9 @@ pub(super) mod tests {
         let line = "GET /johnsmith/photos/puppy.jpg?AWSAccessKeyId=example&Expires=1175139620\
                     &Signature=NpgCjnDzrM%2BWFzoENXmpNDUsSn8%3D";
         let before = 1_175_139_620 - 1_369_353_600;
-        assert_eq!([before, before + 1].map(|seconds| judged(line, &[], seconds)), ["ok", "AccessDenied"]);
+        assert_eq!([before, before + 1].map(|seconds| outcome(line, &[], seconds)), ["ok", "AccessDenied"]);
         for more in ["uploadId=1", "tagging", "x-amz-copy-source=a/b", "response-content-type=text/html"] {
-            assert_eq!(judged(&format!("{line}&{more}"), &[], before), "SignatureDoesNotMatch", "{more}");
+            assert_eq!(outcome(&format!("{line}&{more}"), &[], before), "SignatureDoesNotMatch", "{more}");
         }
     }
 }

@@ -24,19 +24,20 @@ const REASON_TIMEOUT: Duration = Duration::from_millis(200);
 /// The last bytes of a push are sent together with its labels, up to this length.
 const PACKET_BYTES_MAX: usize = 64 << 10;
 
-/// See the module.
+/// Sends the requests of one S3 request to the nodes, with the rights of its access key.
 #[derive(Clone)]
 pub(super) struct Store {
     key: AccessKey,
-    /// With the rights of the key.
+    /// The nodes, reached with the client's key.
     own: Arc<Nodes>,
-    /// With all rights. Tells only which buckets exist: a key for a part of a bucket may not list the rest.
+    /// The nodes, reached with the gateway's token. Used only to find out which buckets exist, because a key for a part
+    /// of a bucket may not list the rest.
     all: Arc<Nodes>,
 }
 
 async fn lines(nodes: &Nodes, request: &RingRequest) -> S3Result<Vec<String>> {
-    let (lines, link) = nodes.ask(request).await?;
-    nodes.give_back(link);
+    let (lines, connection) = nodes.ask(request).await?;
+    nodes.release(connection);
     Ok(lines)
 }
 
@@ -50,7 +51,8 @@ impl Store {
         Store { own: Arc::new(nodes.with_key(BearerToken::of_key(&key))), key, all: nodes.clone() }
     }
 
-    /// Refuses early what the nodes would refuse, for all names that begin with `start`.
+    /// Checks the key's right for all names that begin with `start`. The nodes check it again; this only refuses
+    /// earlier.
     pub(super) fn check(&self, right: Right, start: &str) -> S3Result<()> {
         self.key.allows(Need::Files(right, start.as_bytes())).map_err(S3Error::denied)
     }
@@ -96,8 +98,8 @@ impl Store {
         self.created(bucket).await?.map(drop).ok_or_else(S3Error::no_bucket)
     }
 
-    /// Tells a missing bucket from a missing object or upload.
-    pub(super) async fn explained<T>(&self, bucket: &Bucket, result: S3Result<T>) -> S3Result<T> {
+    /// Turns "no such key" or "no such upload" into "no such bucket" if the bucket is missing.
+    pub(super) async fn or_no_bucket<T>(&self, bucket: &Bucket, result: S3Result<T>) -> S3Result<T> {
         if result.as_ref().is_err_and(|error| [NO_KEY, NO_UPLOAD].contains(&error.code)) {
             self.check_exists(bucket).await?;
         }
@@ -113,7 +115,7 @@ impl Store {
     }
 
     pub(super) async fn describe(&self, object: &Object) -> S3Result<Description> {
-        self.explained(&object.bucket, self.find(&object.name).await?.ok_or_else(S3Error::no_key)).await
+        self.or_no_bucket(&object.bucket, self.find(&object.name).await?.ok_or_else(S3Error::no_key)).await
     }
 
     /// Begins to read at most `length` bytes of the present version, with one request.
@@ -123,10 +125,11 @@ impl Store {
         (offset, length): (u64, u64),
     ) -> S3Result<(Description, FailoverRead)> {
         let request = RingRequest::Json(JsonRequest::Read { name: object.name.clone(), offset, length });
-        let (lines, link) = self.explained(&object.bucket, self.own.ask(&request).await.map_err(S3Error::from)).await?;
+        let (lines, connection) =
+            self.or_no_bucket(&object.bucket, self.own.ask(&request).await.map_err(S3Error::from)).await?;
         let RangeHeader { length, version, .. } = RangeHeader::read(&lines.concat())?;
         let position = ReadPosition::new(object.name.clone(), (offset, length), Some(version));
-        Ok((description_in(&lines)?, FailoverRead::at(self.own.clone(), position, link)))
+        Ok((description_in(&lines)?, FailoverRead::at(self.own.clone(), position, connection)))
     }
 
     /// Begins to read exactly this range of this version.
@@ -134,7 +137,8 @@ impl Store {
         Ok(FailoverRead::begin(self.own.clone(), ReadPosition::new(name.clone(), range, Some(version))).await?)
     }
 
-    /// Stores a content. The node stores nothing before it has the labels, and `label` needs the proof of all checks.
+    /// Stores the content of `incoming`. The node commits a push only when its labels arrive, and `label` needs the
+    /// [`Sums`], which exist only after all checks. So a body that fails a check is never stored.
     pub(super) async fn push(
         &self,
         push: LabelledPush,
@@ -142,9 +146,9 @@ impl Store {
         label: impl FnOnce(&Sums) -> Labels,
     ) -> S3Result<Sums> {
         debug_assert_eq!(push.size, Some(incoming.size()), "the node finds the labels by the size");
-        // A slow client holds no connection to a node before its first batch.
+        // Read the first batch before connecting, so that a slow client does not occupy a connection to a node.
         let mut batch = incoming.next().await?;
-        let mut link = self.own.open(&mut self.own.order(Some(&push.name))).await?;
+        let mut connection = self.own.open(&mut self.own.order(Some(&push.name))).await?;
         let request = RingRequest::PushLabelled(push);
         let mut line = Some(Bytes::from(format!("{request}\n")));
         loop {
@@ -154,34 +158,34 @@ impl Store {
                 let labels = labels_line(&label(&sums));
                 // A small write is one packet. A node may refuse a large one before its end, and then gives the reason.
                 if pieces.iter().map(Bytes::len).sum::<usize>() > PACKET_BYTES_MAX {
-                    self.send(&mut link, &request, &std::mem::take(&mut pieces)).await?;
+                    self.send(&mut connection, &request, &std::mem::take(&mut pieces)).await?;
                 }
                 pieces.push(labels.into());
-                PushReceipt::read(&self.own.send_last(&mut link, &request, &pieces.concat()).await?)?;
-                self.own.give_back(link);
+                PushReceipt::read(&self.own.send_last(&mut connection, &request, &pieces.concat()).await?)?;
+                self.own.release(connection);
                 return Ok(sums);
             }
             // The next batch is read and hashed while this one is sent.
-            (batch, ()) = tokio::try_join!(incoming.next(), self.send(&mut link, &request, &pieces))?;
+            (batch, ()) = tokio::try_join!(incoming.next(), self.send(&mut connection, &request, &pieces))?;
         }
     }
 
     /// Sends a part of a push, unless the node has refused the push.
-    async fn send(&self, link: &mut NodeConnection, request: &RingRequest, pieces: &[Bytes]) -> S3Result<()> {
+    async fn send(&self, connection: &mut NodeConnection, request: &RingRequest, pieces: &[Bytes]) -> S3Result<()> {
         let mut failure = None;
         for piece in pieces {
-            failure = link.say(piece).await.err().map(|error| error.to_string());
+            failure = connection.send(piece).await.err().map(|error| error.to_string());
             if failure.is_some() {
                 break;
             }
         }
-        if failure.is_none() && link.is_quiet() {
+        if failure.is_none() && connection.is_idle() {
             return Ok(());
         }
-        if let Ok(Ok(line)) = tokio::time::timeout(REASON_TIMEOUT, link.line()).await {
+        if let Ok(Ok(line)) = tokio::time::timeout(REASON_TIMEOUT, connection.line()).await {
             accepted(&line)?;
         }
-        self.own.failed(&link.node);
-        Err(broken(request, false, &link.node, failure.as_deref().unwrap_or("it has closed")).into())
+        self.own.mark_suspect(&connection.node);
+        Err(broken(request, false, &connection.node, failure.as_deref().unwrap_or("it has closed")).into())
     }
 }

@@ -48,7 +48,7 @@ impl Xml {
     /// Returns the element as the root of a response, without the declaration.
     pub(super) fn into_text(self) -> String {
         let Xml { name, inside } = self;
-        // Clients recognise an error behind status 200 by its plain name.
+        // An error has no namespace, because clients recognise one in a response with status 200 by its plain name.
         let space = if name == "Error" { "" } else { " xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"" };
         format!("<{name}{space}>{inside}</{name}>")
     }

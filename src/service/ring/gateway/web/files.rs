@@ -3,7 +3,7 @@
 use super::super::bodies::{ResponseBody, discard, json, next, streamed, whole};
 use super::super::failover_read::FailoverRead;
 use super::super::headers::{
-    ByteRange, CONTENT_HEADERS, compare_time, describe, labels_of, names, requested_range, set,
+    ByteRange, CONTENT_HEADERS, compare_time, describe, labels_of, matches_etag, requested_range, set,
 };
 use super::super::node_connection::NodeConnection;
 use super::super::options::GatewayLimits;
@@ -15,7 +15,7 @@ use crate::service::ring::name::{FileName, percent_decode};
 use crate::service::ring::text::client_replies::{FileRow, PushReceipt, accepted, version};
 use crate::service::ring::text::json::{JsonRequest, description_in};
 use crate::service::ring::text::reply::ErrorCode;
-use crate::service::ring::text::{ClientError, ExpectedVersion, ListRequest, RingRequest as Line, SIZE_MAX};
+use crate::service::ring::text::{ClientError, ExpectedVersion, ListRequest, RingRequest, SIZE_MAX};
 use axum::body::{Body, HttpBody};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -34,11 +34,11 @@ const TRIES_MAX: u32 = 5;
 /// Maximum number of rows per page.
 const PAGE_MAX: u32 = 1000;
 /// A body without a declared length becomes a stream unless it ends within this time.
-const HOLD_TIME: Duration = Duration::from_millis(500);
+const BUFFER_TIME: Duration = Duration::from_millis(500);
 
 /// Returns the metadata of a file.
-async fn stat(shared: &GatewayState, name: &FileName) -> Result<Description, ClientError> {
-    description_in(&shared.nodes.ask(&Line::Json(JsonRequest::Describe(name.clone()))).await?.0)
+async fn stat(gateway: &GatewayState, name: &FileName) -> Result<Description, ClientError> {
+    description_in(&gateway.nodes.ask(&RingRequest::Json(JsonRequest::Describe(name.clone()))).await?.0)
 }
 
 /// Returns the `ETag` for a root hash.
@@ -47,7 +47,7 @@ fn tag(root: &str) -> String {
 }
 
 fn check_match(headers: &HeaderMap, tag: &str) -> Result<(), GatewayProblem> {
-    match headers.contains_key(header::IF_MATCH) && !names(headers, header::IF_MATCH, tag) {
+    match headers.contains_key(header::IF_MATCH) && !matches_etag(headers, header::IF_MATCH, tag) {
         true => Err(conflict("the file has different content")),
         false => Ok(()),
     }
@@ -59,7 +59,7 @@ fn conflict(why: &str) -> GatewayProblem {
 
 /// Checks `If-Match` and `If-None-Match` of a write. Returns the version for which they hold, if there is a condition.
 async fn expected(
-    shared: &GatewayState,
+    gateway: &GatewayState,
     name: &FileName,
     headers: &HeaderMap,
 ) -> Result<Option<ExpectedVersion>, GatewayProblem> {
@@ -67,57 +67,58 @@ async fn expected(
     if !needs_file && !headers.contains_key(header::IF_NONE_MATCH) {
         return Ok(None);
     }
-    match stat(shared, name).await {
-        Ok(stat) if names(headers, header::IF_NONE_MATCH, &tag(&stat.root)) => {
+    match stat(gateway, name).await {
+        Ok(stat) if matches_etag(headers, header::IF_NONE_MATCH, &tag(&stat.root)) => {
             Err(conflict("the file exists, and If-None-Match names it"))
         }
         Ok(stat) => check_match(headers, &tag(&stat.root)).map(|()| Some(ExpectedVersion::Version(stat.version))),
-        Err(trouble) if trouble.code() != Some(ErrorCode::NotFound) => Err(trouble.into()),
+        Err(failure) if failure.code() != Some(ErrorCode::NotFound) => Err(failure.into()),
         Err(_) if needs_file => Err(conflict("the file does not exist")),
         Err(_) => Ok(Some(ExpectedVersion::Nothing)),
     }
 }
 
-pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Parts) -> HttpResult {
+pub(super) async fn get(gateway: &Arc<GatewayState>, name: FileName, request: &Parts) -> HttpResult {
     let headers = &request.headers;
     for _ in 0..TRIES_MAX {
-        let stat = stat(shared, &name).await?;
+        let stat = stat(gateway, &name).await?;
         let tag = tag(&stat.root);
         check_match(headers, &tag)?;
-        // An undo puts the old time back. So a later date may be that of other bytes, which a range would continue.
+        // An undo restores the old modification time. So a file that is older than the given date may still have
+        // changed, and a resumed download would mix two contents.
         let is_changed = |order: Ordering| order.is_gt() || order.is_lt() && headers.contains_key(header::RANGE);
         if !headers.contains_key(header::IF_MATCH)
             && compare_time(&stat, headers, "if-unmodified-since").is_some_and(is_changed)
         {
             return Err(conflict("the file has changed since that date"));
         }
-        if names(headers, header::IF_NONE_MATCH, &tag) {
-            return Ok(headed(&stat, None, whole(Bytes::new())));
+        if matches_etag(headers, header::IF_NONE_MATCH, &tag) {
+            return Ok(with_file_headers(&stat, None, whole(Bytes::new())));
         }
         let same = headers.get(header::IF_RANGE).is_none_or(|given| given.as_bytes() == tag.as_bytes());
         let range = headers.get(header::RANGE).and_then(|value| value.to_str().ok()).filter(|_| same);
         let range = requested_range(range, stat.size);
         let (offset, length) = range.within(stat.size).ok_or_else(|| GatewayProblem::range(stat.size))?;
         if request.method == Method::HEAD || length == 0 {
-            return Ok(headed(&stat, Some(range), whole(Bytes::new())));
+            return Ok(with_file_headers(&stat, Some(range), whole(Bytes::new())));
         }
         let position = ReadPosition::new(name.clone(), (offset, length), Some(stat.version));
-        let reading = match FailoverRead::begin(shared.nodes.clone(), position).await {
+        let reading = match FailoverRead::begin(gateway.nodes.clone(), position).await {
             // The file was overwritten after `stat`.
             Err(ClientError::Changed) => continue,
             reading => reading?,
         };
-        return Ok(headed(&stat, Some(range), streamed(reading)));
+        return Ok(with_file_headers(&stat, Some(range), streamed(reading)));
     }
     Err(ClientError::Changed.into())
 }
 
-fn headed(file: &Description, range: Option<ByteRange>, body: ResponseBody) -> Response<ResponseBody> {
+fn with_file_headers(file: &Description, range: Option<ByteRange>, body: ResponseBody) -> Response<ResponseBody> {
     let mut response = describe(file, range, body);
     let headers = response.headers_mut();
     set(headers, header::ETAG, tag(&file.root));
     set(headers, "x-version", file.version.to_string());
-    // From the time alone, a cache would guess for how long the file stays the same.
+    // Without this header, a cache would guess a lifetime from `Last-Modified`, and serve stale content.
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
     if range.is_some() {
         headers.entry(header::CONTENT_TYPE).or_insert(HeaderValue::from_static("application/octet-stream"));
@@ -126,15 +127,15 @@ fn headed(file: &Description, range: Option<ByteRange>, body: ResponseBody) -> R
 }
 
 /// Deletes a file. The log compares the version again, because a push may come between the check and the deletion.
-pub(super) async fn delete(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap) -> HttpResult {
-    let request = match expected(shared, &name, headers).await? {
-        None => Line::Delete(name),
-        Some(ExpectedVersion::Version(version)) => Line::DeleteIf { version, name },
+pub(super) async fn delete(gateway: &Arc<GatewayState>, name: FileName, headers: &HeaderMap) -> HttpResult {
+    let request = match expected(gateway, &name, headers).await? {
+        None => RingRequest::Delete(name),
+        Some(ExpectedVersion::Version(version)) => RingRequest::DeleteIf { version, name },
         Some(ExpectedVersion::Nothing) => {
             return Err(GatewayProblem::new(StatusCode::NOT_FOUND, "no_file", "file not found"));
         }
     };
-    let line = shared.nodes.ask_line(&request).await?;
+    let line = gateway.nodes.ask_line(&request).await?;
     Ok(json(StatusCode::OK, &json!({ "version": version(&line)? })))
 }
 
@@ -144,11 +145,11 @@ fn row(row: &FileRow) -> Value {
         "mtime_ms": mtime_ms, "root": root })
 }
 
-async fn page(shared: &GatewayState, listing: ListRequest) -> Result<ListPage, ClientError> {
-    ListPage::read(&shared.nodes.ask(&Line::ListPage(listing)).await?.0)
+async fn page(gateway: &GatewayState, listing: ListRequest) -> Result<ListPage, ClientError> {
+    ListPage::read(&gateway.nodes.ask(&RingRequest::ListPage(listing)).await?.0)
 }
 
-pub(super) async fn list(shared: &Arc<GatewayState>, query: &str) -> HttpResult {
+pub(super) async fn list(gateway: &Arc<GatewayState>, query: &str) -> HttpResult {
     let wrong = |why: String| GatewayProblem::new(StatusCode::BAD_REQUEST, "query", why);
     let mut listing = ListRequest { prefix: Vec::new(), after: Vec::new(), limit: PAGE_MAX, by_folder: false };
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
@@ -168,7 +169,7 @@ pub(super) async fn list(shared: &Arc<GatewayState>, query: &str) -> HttpResult 
             _ => return Err(wrong(format!("'{key}' is none of prefix, after, limit, delimiter"))),
         }
     }
-    let (by_folder, ListPage { entries, after }) = (listing.by_folder, page(shared, listing).await?);
+    let (by_folder, ListPage { entries, after }) = (listing.by_folder, page(gateway, listing).await?);
     let (mut files, mut folders) = (Vec::new(), Vec::new());
     for entry in entries {
         match entry {
@@ -184,7 +185,7 @@ pub(super) async fn list(shared: &Arc<GatewayState>, query: &str) -> HttpResult 
 }
 
 /// A file as the dashboard of OuroborosFS reads it: `start` is a number.
-fn old_row(file: &FileRow) -> Value {
+fn legacy_row(file: &FileRow) -> Value {
     let mut row = row(file);
     if let Ok(port) = file.start.parse::<u16>() {
         row["start"] = port.into();
@@ -193,27 +194,27 @@ fn old_row(file: &FileRow) -> Value {
 }
 
 /// Streams all files as one JSON array, page by page.
-pub(super) async fn all(shared: &Arc<GatewayState>) -> HttpResult {
-    // Once the stream has begun, a key that lacks the right could not be told so.
-    if shared.nodes.has_key() {
-        page(shared, ListRequest { prefix: Vec::new(), after: Vec::new(), limit: 1, by_folder: false }).await?;
+pub(super) async fn list_all(gateway: &Arc<GatewayState>) -> HttpResult {
+    // Check the key's right first. After the response has begun, its status can no longer report a refusal.
+    if gateway.nodes.has_key() {
+        page(gateway, ListRequest { prefix: Vec::new(), after: Vec::new(), limit: 1, by_folder: false }).await?;
     }
     let (mut sender, body) = Channel::<Bytes, ClientError>::new(1);
-    let shared = shared.clone();
+    let gateway = gateway.clone();
     tokio::spawn(async move {
         let mut after = Vec::new();
         let mut before = "[";
         loop {
             let listing = ListRequest { prefix: Vec::new(), after, limit: PAGE_MAX, by_folder: false };
-            let ListPage { entries, after: next } = match page(&shared, listing).await {
+            let ListPage { entries, after: next } = match page(&gateway, listing).await {
                 Ok(page) => page,
-                Err(trouble) => return sender.abort(trouble),
+                Err(failure) => return sender.abort(failure),
             };
             let mut text = String::new();
             for entry in &entries {
                 let FolderEntry::File(file) = entry else { continue };
                 text.push_str(before);
-                text.push_str(&old_row(file).to_string());
+                text.push_str(&legacy_row(file).to_string());
                 before = ",";
             }
             if next.is_none() {
@@ -233,28 +234,28 @@ pub(super) async fn all(shared: &Arc<GatewayState>) -> HttpResult {
     Ok(response)
 }
 
-pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Request<Body>) -> HttpResult {
+pub(super) async fn put(gateway: &Arc<GatewayState>, name: FileName, request: Request<Body>) -> HttpResult {
     let (head, mut body) = request.into_parts();
-    let answer = store(shared, name, (&head.headers, &mut body)).await;
+    let answer = store(gateway, name, (&head.headers, &mut body)).await;
     if answer.is_err() {
         discard(Request::from_parts(head, body)).await;
     }
     answer
 }
 
-async fn store(shared: &Arc<GatewayState>, name: FileName, (headers, body): (&HeaderMap, &mut Body)) -> HttpResult {
+async fn store(gateway: &Arc<GatewayState>, name: FileName, (headers, body): (&HeaderMap, &mut Body)) -> HttpResult {
     check_plain(headers)?;
     let labels = kept_headers(headers)?;
-    let Prepared { expected, size, early, is_new, may_be_empty, mut link } =
-        prepare(shared, &name, headers, body).await?;
+    let Prepared { expected, size, buffered, is_new, may_be_empty, mut connection } =
+        prepare(gateway, &name, headers, body).await?;
     let (line, end) = push_request(name.clone(), size, expected, &labels);
-    let pushed = push(&mut link, (&line, &end), (early, body), may_be_empty, &shared.limits).await?;
+    let pushed = push(&mut connection, (&line, &end), (buffered, body), may_be_empty, &gateway.limits).await?;
     let PushReceipt { size, root, version, copies, durability, .. } = pushed;
-    let told = json!({
+    let receipt = json!({
         "name": name.as_str(), "size": size, "root": root, "version": version, "copies": copies,
         "durability": durability.name(),
     });
-    let mut response = json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &told);
+    let mut response = json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &receipt);
     if let Ok(tag) = tag(&root).parse() {
         response.headers_mut().insert(header::ETAG, tag);
     }
@@ -266,36 +267,37 @@ struct Prepared {
     expected: Option<ExpectedVersion>,
     size: Option<u64>,
     /// The bytes of the body that were read already.
-    early: Bytes,
+    buffered: Bytes,
     is_new: bool,
     /// False if the body has no declared length, and would replace content. See [`empty_stream`].
     may_be_empty: bool,
-    link: NodeConnection,
+    connection: NodeConnection,
 }
 
 async fn prepare(
-    shared: &GatewayState,
+    gateway: &GatewayState,
     name: &FileName,
     headers: &HeaderMap,
     body: &mut Body,
 ) -> Result<Prepared, GatewayProblem> {
-    let expected = expected(shared, name, headers).await?;
+    let expected = expected(gateway, name, headers).await?;
     let declared = declared(headers, body)?;
-    let (size, early) = match declared {
+    let (size, buffered) = match declared {
         Some(size) => (Some(size), Bytes::new()),
-        None => hold(body, &shared.limits).await?,
+        None => buffer_start(body, &gateway.limits).await?,
     };
     // Some programs mark a folder by an empty file with its name.
     if name.as_str().ends_with('/') && size != Some(0) {
         let why = format!("'{name}' is a folder: add the file's name behind the last /");
         return Err(GatewayProblem::new(StatusCode::BAD_REQUEST, "name", why));
     }
-    // A client that creates a file gets 201. Versions do not tell this: they are positions in the log.
+    // A new file gets status 201. The receipt's version is a position in the log, and does not tell whether the file is
+    // new, so look the file up first.
     let (is_new, has_content) = match &expected {
         Some(ExpectedVersion::Nothing) => (true, false),
         Some(_) if size.is_some_and(|size| size > 0) => (false, true),
-        _ => match stat(shared, name).await {
-            Err(trouble) if trouble.code() == Some(ErrorCode::NotFound) => (true, false),
+        _ => match stat(gateway, name).await {
+            Err(failure) if failure.code() == Some(ErrorCode::NotFound) => (true, false),
             found => (false, found.ok().is_none_or(|file| file.size > 0)),
         },
     };
@@ -303,8 +305,8 @@ async fn prepare(
     if size == Some(0) && !may_be_empty {
         return Err(empty_stream().into());
     }
-    let link = shared.nodes.open(&mut shared.nodes.order(Some(name))).await?;
-    Ok(Prepared { expected, size, early, is_new, may_be_empty, link })
+    let connection = gateway.nodes.open(&mut gateway.nodes.order(Some(name))).await?;
+    Ok(Prepared { expected, size, buffered, is_new, may_be_empty, connection })
 }
 
 /// Returns the refusal of an empty body without a declared length. `curl -T -` sends such a body if the program that
@@ -318,7 +320,7 @@ fn empty_stream() -> ClientError {
 fn kept_headers(headers: &HeaderMap) -> Result<Labels, GatewayProblem> {
     // curl and other clients send this type for any body, if the user has named none.
     let is_given = |value: &HeaderValue| value != "application/x-www-form-urlencoded";
-    // Only encodings that change nothing come this far.
+    // Any `Content-Encoding` that would change the bytes has been refused before, so that header need not be stored.
     let is_kept = |name: &str| {
         CONTENT_HEADERS.contains(&name) && name != "content-encoding" && headers.get_all(name).iter().all(is_given)
     };
@@ -345,21 +347,22 @@ fn check_plain(headers: &HeaderMap) -> Result<(), GatewayProblem> {
 
 /// Returns the body length, if the client declared it.
 fn declared(headers: &HeaderMap, body: &Body) -> Result<Option<u64>, GatewayProblem> {
-    // HTTP calls such a request empty, but its client may have sent a body all the same.
+    // By HTTP's rules such a request has no body. Its client may have sent one anyway, and would then store an empty
+    // file.
     if !["content-length", "transfer-encoding", "x-file-size"].iter().any(|name| headers.contains_key(*name)) {
         let why = "send Content-Length, also for an empty file, or a chunked body";
         return Err(GatewayProblem::new(StatusCode::LENGTH_REQUIRED, "size", why));
     }
-    let told = headers.get("x-file-size").map(|value| {
+    let file_size = headers.get("x-file-size").map(|value| {
         let number = value.to_str().ok().and_then(|text| text.parse::<u64>().ok());
         number.ok_or_else(|| GatewayProblem::new(StatusCode::BAD_REQUEST, "size", "X-File-Size: a number of bytes"))
     });
-    let size = match (body.size_hint().exact(), told.transpose()?) {
-        (Some(length), Some(told)) if length != told => {
-            let why = format!("Content-Length is {length}, X-File-Size {told}");
+    let size = match (body.size_hint().exact(), file_size.transpose()?) {
+        (Some(length), Some(file_size)) if length != file_size => {
+            let why = format!("Content-Length is {length}, X-File-Size {file_size}");
             return Err(GatewayProblem::new(StatusCode::BAD_REQUEST, "size", why));
         }
-        (length, told) => length.or(told),
+        (length, file_size) => length.or(file_size),
     };
     match size {
         Some(size) if size > SIZE_MAX => {
@@ -370,8 +373,8 @@ fn declared(headers: &HeaderMap, body: &Body) -> Result<Option<u64>, GatewayProb
 }
 
 /// Reads the start of a body without a declared length. Also returns the length, if the body ends soon.
-async fn hold(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, Bytes), ClientError> {
-    let (mut held, until) = (BytesMut::new(), Instant::now() + HOLD_TIME);
+async fn buffer_start(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, Bytes), ClientError> {
+    let (mut held, until) = (BytesMut::new(), Instant::now() + BUFFER_TIME);
     while held.len() <= limits.unsized_body_bytes
         && let Ok(more) = timeout_at(until, next(body, limits.stall_timeout)).await
     {
@@ -383,57 +386,58 @@ async fn hold(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, B
     Ok((None, held.freeze()))
 }
 
-/// Sends a push with the `end` behind its body, and reads the receipt. The node gets the last bytes only when the body has ended as it should.
+/// Sends a push, its body and the text `end`, and reads the receipt. The bytes that complete the push are held back
+/// until the client's body has ended correctly, so a broken upload stores nothing.
 async fn push(
-    link: &mut NodeConnection,
-    (line, end): (&Line, &str),
+    connection: &mut NodeConnection,
+    (line, end): (&RingRequest, &str),
     (mut held, body): (Bytes, &mut Body),
     may_be_empty: bool,
     limits: &GatewayLimits,
 ) -> Result<PushReceipt, ClientError> {
-    let (node, is_stream, mut got) = (link.node.clone(), line.has_frames(), held.len() as u64);
+    let (node, is_stream, mut received) = (connection.node.clone(), line.has_frames(), held.len() as u64);
     let lost = |error| broken(line, false, &node, error);
-    // The line alone completes an empty file.
+    // For an empty file, the request line completes the push, so it is sent only after the body has proved empty.
     if !is_stream && line.body() == 0 {
         return match next(body, limits.stall_timeout).await? {
             None => {
-                link.say(format!("{line}\n{end}")).await.map_err(lost)?;
-                PushReceipt::read(&link.reply(line, limits.answer_timeout).await?)
+                connection.send(format!("{line}\n{end}")).await.map_err(lost)?;
+                PushReceipt::read(&connection.reply(line, limits.answer_timeout).await?)
             }
             Some(_) => Err(ClientError::Local("the body is longer than 0 bytes".into())),
         };
     }
-    link.say(format!("{line}\n")).await.map_err(lost)?;
+    connection.send(format!("{line}\n")).await.map_err(lost)?;
     let size = line.body();
     loop {
-        // An empty frame would complete a stream, and so would the last byte of any other body.
-        let ready = held.split_to(held.len() - usize::from(!is_stream && got == size));
+        // Hold back what would complete the push: the last byte of a body with a size, or an empty frame of a stream.
+        let ready = held.split_to(held.len() - usize::from(!is_stream && received == size));
         if is_stream && !ready.is_empty() {
-            link.say(frame_head(ready.len())).await.map_err(lost)?;
+            connection.send(frame_head(ready.len())).await.map_err(lost)?;
         }
-        link.say(&ready).await.map_err(lost)?;
+        connection.send(&ready).await.map_err(lost)?;
         // A node may reject the push before it has received the whole body.
         let more = tokio::select! {
             biased;
-            answer = link.line() => {
+            answer = connection.line() => {
                 accepted(&answer.map_err(lost)?)?;
                 return Err(ClientError::Local("the node answered before the upload was complete".into()));
             }
             more = next(body, limits.stall_timeout) => more?,
         };
         let Some(more) = more else { break };
-        (got, held) = (got + more.len() as u64, more);
-        if !is_stream && got > size {
+        (received, held) = (received + more.len() as u64, more);
+        if !is_stream && received > size {
             return Err(ClientError::Local(format!("the body is longer than {size} bytes")));
         }
     }
-    if got == 0 && !may_be_empty {
+    if received == 0 && !may_be_empty {
         return Err(empty_stream());
     }
-    if got < size {
-        return Err(ClientError::Local(format!("the body is shorter than it should be: {got} of {size} bytes")));
+    if received < size {
+        return Err(ClientError::Local(format!("the body is shorter than it should be: {received} of {size} bytes")));
     }
     let last = if is_stream { frame_head(0).into() } else { held };
-    link.say([&last[..], end.as_bytes()].concat()).await.map_err(lost)?;
-    PushReceipt::read(&link.reply(line, limits.answer_timeout).await?)
+    connection.send([&last[..], end.as_bytes()].concat()).await.map_err(lost)?;
+    PushReceipt::read(&connection.reply(line, limits.answer_timeout).await?)
 }

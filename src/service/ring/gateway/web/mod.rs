@@ -10,7 +10,7 @@
 //! | `GET /health` | 200 while a node is alive |
 //! | `GET /livez`, `/readyz` | 200; 200 while most nodes are alive. Both need no token, and have no body |
 //! | `GET /metrics` | the load of this port and its refusals, for Prometheus |
-//! | `GET /api/nodes`, `/netmap/get`; `GET /api/files`, `/file/list`; `POST /api/upload`, `/file/push` with `X-Filename`; `GET /file/pull/<name>`; `POST /network/heal` | as the original's gateway has them |
+//! | `GET /api/nodes`, `/netmap/get`; `GET /api/files`, `/file/list`; `POST /api/upload`, `/file/push` with `X-Filename`; `GET /file/pull/<name>`; `POST /network/heal` | as in the gateway of OuroborosFS |
 //!
 //! Names are percent-encoded in paths. Nothing is spooled. If a body breaks off, or differs from the length in
 //! `Content-Length` or `X-File-Size`, nothing is stored. A write is refused if it has a query parameter, or if a
@@ -29,7 +29,7 @@ use super::metrics;
 use super::state::GatewayState;
 use crate::service::ring::name::{FileName, percent_decode};
 use crate::service::ring::netmap::{Netmap, NodeStatus};
-use crate::service::ring::text::{ClientError, RingRequest as Line};
+use crate::service::ring::text::{ClientError, RingRequest};
 use crate::web::server::auth::{self, AccessError};
 use crate::web::server::connections::AcceptedConnection;
 use crate::web::server::exchange::{self, AfterClose, ExchangeRules};
@@ -51,45 +51,51 @@ use std::sync::Arc;
 
 /// Returns whether the first line is an HTTP request line, which ends in ` HTTP/1.` and a digit. The method does not
 /// matter, because a web page can choose any method for its own host name.
-pub(super) fn speaks_http(said: &[u8]) -> bool {
-    let line = said.split(|byte| *byte == b'\n').next().unwrap_or_default();
+pub(super) fn is_http_request(received: &[u8]) -> bool {
+    let line = received.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let line = line.strip_suffix(b"\r").unwrap_or(line);
     line.split_last().is_some_and(|(minor, rest)| minor.is_ascii_digit() && rest.ends_with(b" HTTP/1."))
 }
 
-/// Serves an HTTP connection. `said` contains the bytes that were already read.
-pub(super) async fn serve(socket: Socket, said: Bytes, client: &Client, shared: &Arc<GatewayState>) -> io::Result<()> {
+/// Serves an HTTP connection. `received` contains the bytes that were already read.
+pub(super) async fn serve(
+    socket: Socket,
+    received: Bytes,
+    client: &Client,
+    gateway: &Arc<GatewayState>,
+) -> io::Result<()> {
     let rules = ExchangeRules {
-        head_timeout: shared.limits.head_timeout,
-        idle_timeout: shared.limits.idle_timeout,
-        write_timeout: shared.limits.stall_timeout,
+        head_timeout: gateway.limits.head_timeout,
+        idle_timeout: gateway.limits.idle_timeout,
+        write_timeout: gateway.limits.stall_timeout,
         after_close: AfterClose::by_method,
     };
-    let answer = |request| let_in(request, client, shared);
-    exchange::serve_after(socket, said, client, rules, answer).await
+    let answer = |request| serve_request(request, client, gateway);
+    exchange::serve_after(socket, received, client, rules, answer).await
 }
 
-/// Answers a request, if its client may send one now.
-async fn let_in(request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> Response<Body> {
-    // A busy gateway is alive, and a restart would break its transfers.
+/// Answers probes and `/metrics` at once, and any other request when it has got a slot.
+async fn serve_request(request: Request<Body>, client: &Client, gateway: &Arc<GatewayState>) -> Response<Body> {
+    // Probes bypass the limits. Otherwise a supervisor would restart a busy gateway, and break its transfers.
     if let Some(probe) = Probe::of(&request) {
-        return answer_probe(probe, shared).map(Body::new);
+        return answer_probe(probe, gateway).map(Body::new);
     }
-    if metrics::is_asked(&request) {
+    if metrics::is_requested(&request) {
         let (head, _) = request.into_parts();
-        let answer = metrics::answer(&head.headers, client, shared.token.as_ref(), &shared.nodes, &shared.meter).await;
-        return answer.unwrap_or_else(|stranger| GatewayProblem::from(stranger).into_response()).map(Body::new);
+        let answer =
+            metrics::answer(&head.headers, client, gateway.token.as_ref(), &gateway.nodes, &gateway.meter).await;
+        return answer.unwrap_or_else(|denial| GatewayProblem::from(denial).into_response()).map(Body::new);
     }
-    let Ok(in_progress) = shared.begin_transfer(client).await else {
+    let Ok(in_progress) = gateway.begin_transfer(client).await else {
         let why = "too many other requests are being answered: nothing was done, try again";
         return GatewayProblem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why).into_response().map(Body::new);
     };
-    respond(request, client, shared).await.map(|body| Body::new(in_progress.until_sent(body)))
+    respond(request, client, gateway).await.map(|body| Body::new(in_progress.until_sent(body)))
 }
 
 /// Answers a request. Pages of an allowed origin are treated as programs of this machine, and may read the answer.
-async fn respond(mut request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> Response<ResponseBody> {
-    let page = shared.origins.find_with_links(request.headers());
+async fn respond(mut request: Request<Body>, client: &Client, gateway: &Arc<GatewayState>) -> Response<ResponseBody> {
+    let page = gateway.origins.find_with_links(request.headers());
     let mut response = match &page {
         Some(_) if origins::is_preflight(&request) => origins::preflight(request.headers()),
         _ => {
@@ -98,29 +104,29 @@ async fn respond(mut request: Request<Body>, client: &Client, shared: &Arc<Gatew
                 request.headers_mut().remove("origin");
                 request.headers_mut().remove("sec-fetch-site");
             }
-            answer(request, client, shared).await.unwrap_or_else(GatewayProblem::into_response)
+            answer(request, client, gateway).await.unwrap_or_else(GatewayProblem::into_response)
         }
     };
-    shared.origins.expose(response.headers_mut(), page, "ETag, X-Version, Content-Range");
+    gateway.origins.expose(response.headers_mut(), page, "ETag, X-Version, Content-Range");
     response
 }
 
-async fn answer(request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> HttpResult {
-    if !shared.is_within_rate(client.address.ip()) {
-        let why = format!("more than {} requests a second", shared.limits.requests_per_second);
+async fn answer(request: Request<Body>, client: &Client, gateway: &Arc<GatewayState>) -> HttpResult {
+    if !gateway.is_within_rate(client.address.ip()) {
+        let why = format!("more than {} requests a second", gateway.limits.requests_per_second);
         return Err(GatewayProblem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why));
     }
-    let token = shared.token.as_ref();
+    let token = gateway.token.as_ref();
     let by_token = auth::admit(token, request.headers());
     let Some(text) = auth::key_in(token, request.headers()).filter(|_| token.is_some() || by_token.is_ok()) else {
         by_token?;
-        return route(request, shared).await;
+        return route(request, gateway).await;
     };
     let key = text.to_owned();
-    route_with_key(request, &key, &client.connection, shared).await
+    route_with_key(request, &key, &client.connection, gateway).await
 }
 
-pub(super) async fn route(request: Request<Body>, shared: &Arc<GatewayState>) -> HttpResult {
+async fn route(request: Request<Body>, gateway: &Arc<GatewayState>) -> HttpResult {
     let uri = request.uri().clone();
     let path = uri.path();
     let method = request.method().clone();
@@ -134,33 +140,33 @@ pub(super) async fn route(request: Request<Body>, shared: &Arc<GatewayState>) ->
     if let Some(text) = path.strip_prefix("/files/").filter(|text| !text.is_empty()) {
         let name = name_in_path(text)?;
         return match method {
-            Method::GET | Method::HEAD => files::get(shared, name, &request.into_parts().0).await,
-            Method::PUT | Method::POST => files::put(shared, name, request).await,
-            Method::DELETE => files::delete(shared, name, &request.into_parts().0.headers).await,
+            Method::GET | Method::HEAD => files::get(gateway, name, &request.into_parts().0).await,
+            Method::PUT | Method::POST => files::put(gateway, name, request).await,
+            Method::DELETE => files::delete(gateway, name, &request.into_parts().0.headers).await,
             _ => Err(not_allowed("GET, HEAD, PUT, POST, DELETE")),
         };
     }
     if let Some(text) = path.strip_prefix("/file/pull/") {
         return if read {
-            files::get(shared, name_in_path(text)?, &request.into_parts().0).await
+            files::get(gateway, name_in_path(text)?, &request.into_parts().0).await
         } else {
             Err(not_allowed("GET, HEAD"))
         };
     }
     match path {
-        "/files" if read => files::list(shared, uri.query().unwrap_or_default()).await,
-        "/netmap" if read => Ok(netmap(shared.nodes.netmap(), |status| status)),
-        "/health" if read => health(&shared.nodes.netmap()),
-        "/api/nodes" | "/netmap/get" if read => fresh(shared).await,
-        "/api/files" | "/file/list" if read => files::all(shared).await,
+        "/files" if read => files::list(gateway, uri.query().unwrap_or_default()).await,
+        "/netmap" if read => Ok(netmap(gateway.nodes.netmap(), |status| status)),
+        "/health" if read => health(&gateway.nodes.netmap()),
+        "/api/nodes" | "/netmap/get" if read => current_netmap(gateway).await,
+        "/api/files" | "/file/list" if read => files::list_all(gateway).await,
         "/api/upload" | "/file/push" if method == Method::POST || method == Method::PUT => {
             let given = request.headers().get("x-filename").map(|value| value.as_bytes().to_vec());
             let missing = || GatewayProblem::new(StatusCode::BAD_REQUEST, "name", "the header X-Filename is missing");
-            files::put(shared, of_bytes(&given.ok_or_else(missing)?)?, request).await
+            files::put(gateway, of_bytes(&given.ok_or_else(missing)?)?, request).await
         }
         "/network/heal" if method == Method::POST => {
             meaning::check_unconditional(request.headers())?;
-            let line = shared.nodes.ask_line(&Line::Heal).await?;
+            let line = gateway.nodes.ask_line(&RingRequest::Heal).await?;
             Ok(json(StatusCode::OK, &json!({ "message": line.trim_start_matches("OK ") })))
         }
         "/files" | "/netmap" | "/health" | "/metrics" | "/api/nodes" | "/netmap/get" | "/api/files" | "/file/list" => {
@@ -211,15 +217,15 @@ fn netmap(map: Netmap, shown: impl Fn(NodeStatus) -> NodeStatus) -> hyper::Respo
 }
 
 /// Fetches the current netmap from a node, reduced to the states `Alive` and `Dead`.
-async fn fresh(shared: &Arc<GatewayState>) -> HttpResult {
-    let (lines, _) = shared.nodes.ask(&Line::Netmap { all: false }).await?;
+async fn current_netmap(gateway: &Arc<GatewayState>) -> HttpResult {
+    let (lines, _) = gateway.nodes.ask(&RingRequest::Netmap { all: false }).await?;
     let map = Netmap::from_lines(lines.iter().map(String::as_str));
     let map = map.map_err(|why| GatewayProblem::new(StatusCode::BAD_GATEWAY, "odd", why))?;
     Ok(netmap(map, NodeStatus::plain))
 }
 
-pub(super) fn answer_probe(probe: Probe, shared: &GatewayState) -> hyper::Response<ResponseBody> {
-    let map = shared.nodes.netmap();
+fn answer_probe(probe: Probe, gateway: &GatewayState) -> hyper::Response<ResponseBody> {
+    let map = gateway.nodes.netmap();
     let alive = map.0.values().filter(|status| status.plain() == NodeStatus::Alive).count();
     let mut response = hyper::Response::new(whole(""));
     *response.status_mut() = probe.status(2 * alive > map.0.len());
@@ -228,26 +234,27 @@ pub(super) fn answer_probe(probe: Probe, shared: &GatewayState) -> hyper::Respon
 
 fn health(map: &Netmap) -> HttpResult {
     let alive = map.0.values().filter(|status| status.plain() == NodeStatus::Alive).count();
-    let told = json!({ "nodes": map.0.len(), "alive": alive });
-    Ok(json(if alive > 0 { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, &told))
+    let counts = json!({ "nodes": map.0.len(), "alive": alive });
+    Ok(json(if alive > 0 { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, &counts))
 }
 
+/// Serves a request with an access key. The gateway only passes the key on; the nodes check it and its rights.
 async fn route_with_key(
     request: Request<Body>,
     key: &str,
     connection: &AcceptedConnection,
-    shared: &GatewayState,
+    gateway: &GatewayState,
 ) -> HttpResult {
-    let keyed = shared.with_key(key).ok_or(AccessError::WrongKey)?;
+    let keyed = gateway.with_key(key).ok_or(AccessError::WrongKey)?;
     // Some routes answer without a node, and a push must not be read before its key is known to be valid.
     match keyed.nodes.check_key().await {
         Ok(()) => {}
         Err(ClientError::Denied(_)) => return Err(AccessError::WrongKey.into()),
-        Err(nobody) => return Err(nobody.into()),
+        Err(unreachable) => return Err(unreachable.into()),
     }
     let mut response = route(request, &keyed).await.map_err(GatewayProblem::of_key)?;
     let Some(cutoff) = keyed.cutoff(connection).map(Arc::new) else { return Ok(response) };
-    // A mapped body no longer tells its length.
+    // `map_frame` hides the body's length from hyper, so the header is set here.
     if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0) {
         response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
@@ -257,17 +264,17 @@ async fn route_with_key(
 
 #[cfg(test)]
 mod tests {
-    use super::speaks_http;
+    use super::is_http_request;
 
     #[test]
     fn a_request_line_of_http_is_known_by_its_end_whatever_the_method() {
         for line in
             ["GET / HTTP/1.1\r\n", "HACK /files HTTP/1.1\r\nHost: x\r\n", "FILE /a HTTP/1.0\n", "AUTH / HTTP/1.1"]
         {
-            assert!(speaks_http(line.as_bytes()), "{line}");
+            assert!(is_http_request(line.as_bytes()), "{line}");
         }
         for line in ["", "FILE LIST\n", "FILE LIST\nGET / HTTP/1.1\n", "PRI * HTTP/2.0\r\n", "HTTP/1.1\n", "GET /\n"] {
-            assert!(!speaks_http(line.as_bytes()), "{line}");
+            assert!(!is_http_request(line.as_bytes()), "{line}");
         }
     }
 }

@@ -33,7 +33,8 @@ impl GatewayProblem {
         GatewayProblem { size: Some(size), ..GatewayProblem::new(StatusCode::RANGE_NOT_SATISFIABLE, "range", message) }
     }
 
-    /// Returns the problem for a client with an access key. A node's refusal is then about that key, not about the gateway.
+    /// Adapts the problem for a client with an access key. A node's refusal then concerns that key, and not the
+    /// gateway's token.
     pub(super) fn of_key(self) -> Self {
         match self.code {
             "auth" => GatewayProblem { status: StatusCode::FORBIDDEN, code: "forbidden", ..self },
@@ -65,11 +66,11 @@ impl GatewayProblem {
 }
 
 impl From<AccessError> for GatewayProblem {
-    fn from(stranger: AccessError) -> Self {
-        let (status, code) = stranger.status();
+    fn from(denial: AccessError) -> Self {
+        let (status, code) = denial.status();
         let origin =
-            if stranger == AccessError::Browser { "; a web page needs --allow-origin at the gateway" } else { "" };
-        GatewayProblem::new(status, code, format!("{stranger}: {}{origin}", stranger.hint()))
+            if denial == AccessError::Browser { "; a web page needs --allow-origin at the gateway" } else { "" };
+        GatewayProblem::new(status, code, format!("{denial}: {}{origin}", denial.hint()))
     }
 }
 
@@ -80,15 +81,15 @@ impl From<OtherMeaning> for GatewayProblem {
 }
 
 impl From<ClientError> for GatewayProblem {
-    fn from(trouble: ClientError) -> Self {
-        if trouble.effect() == Effect::Unknown {
-            let message = format!("whether it was done is not known: {trouble}");
+    fn from(failure: ClientError) -> Self {
+        if failure.effect() == Effect::Unknown {
+            let message = format!("whether it was done is not known: {failure}");
             return GatewayProblem {
                 state: Effect::Unknown,
                 ..GatewayProblem::new(StatusCode::GATEWAY_TIMEOUT, "unknown", message)
             };
         }
-        let (status, code) = match (&trouble, trouble.code()) {
+        let (status, code) = match (&failure, failure.code()) {
             (ClientError::Local(_), _) => (StatusCode::BAD_REQUEST, "request"),
             (_, Some(ErrorCode::NotFound)) => (StatusCode::NOT_FOUND, "no_file"),
             (_, Some(ErrorCode::Conflict)) => (StatusCode::PRECONDITION_FAILED, "conflict"),
@@ -100,6 +101,6 @@ impl From<ClientError> for GatewayProblem {
             (ClientError::Changed, _) => (StatusCode::CONFLICT, "changed"),
             _ => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
         };
-        GatewayProblem::new(status, code, trouble.to_string())
+        GatewayProblem::new(status, code, failure.to_string())
     }
 }

@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// Above this number, the names of former nodes are dropped with all others.
+/// When the cache has so many names, it is cleared. That is how the names of former nodes go away.
 const NAMES_MAX: usize = 4096;
 
 type Answer = Result<Vec<SocketAddr>, String>;
 
-/// Clones share the answers.
+/// The last answer for each host name. Clones share the cache.
 #[derive(Clone, Default)]
-pub(super) struct Names(Arc<Mutex<BTreeMap<String, Lookup>>>);
+pub(super) struct DnsCache(Arc<Mutex<BTreeMap<String, Lookup>>>);
 
 /// The newest lookup of a name.
 #[derive(Clone)]
@@ -24,8 +24,9 @@ struct Lookup {
     answer: watch::Receiver<Answer>,
 }
 
-impl Names {
-    /// Returns the addresses of `name`. No caller waits for a lookup that has begun longer ago than `within`.
+impl DnsCache {
+    /// Looks `name` up. Returns the previous answer instead once the lookup has run for `within`, so that a slow name
+    /// server delays only the first requests.
     pub(super) async fn resolve(&self, name: &str, within: Duration) -> Answer {
         if let Ok(address) = name.parse() {
             return Ok(vec![address]);
@@ -50,18 +51,18 @@ impl Names {
 
     /// Returns the running lookup, or begins one.
     fn begin(&self, name: &str, ask: impl Future<Output = Answer> + Send + 'static) -> Lookup {
-        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let last = match names.get(name) {
+        let mut lookups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = match lookups.get(name) {
             Some(running) if running.answer.has_changed().is_ok() => return running.clone(),
             Some(ended) => ended.answer.borrow().clone(),
             None => Err("the name server has not answered yet".into()),
         };
         let (sender, answer) = watch::channel(last);
         tokio::spawn(async move { sender.send(ask.await) });
-        if names.len() >= NAMES_MAX {
-            names.clear();
+        if lookups.len() >= NAMES_MAX {
+            lookups.clear();
         }
-        names.entry(name.into()).insert_entry(Lookup { began: Instant::now(), answer }).get().clone()
+        lookups.entry(name.into()).insert_entry(Lookup { began: Instant::now(), answer }).get().clone()
     }
 }
 
@@ -72,14 +73,14 @@ mod tests {
 
     #[test]
     fn a_new_answer_counts_at_once_and_the_last_one_while_the_name_server_is_silent() {
-        let (names, long) = (Names::default(), Duration::from_secs(60));
+        let (dns, long) = (DnsCache::default(), Duration::from_secs(60));
         let at = |port| Ok(vec![SocketAddr::from(([127, 0, 0, 1], port))]);
         tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime").block_on(async {
-            assert!(names.resolve_by("other", Duration::ZERO, pending()).await.is_err());
+            assert!(dns.resolve_by("other", Duration::ZERO, pending()).await.is_err());
             for port in [1, 2] {
-                assert_eq!(names.resolve_by("node", long, ready(at(port))).await, at(port));
+                assert_eq!(dns.resolve_by("node", long, ready(at(port))).await, at(port));
             }
-            assert_eq!(names.resolve_by("node", Duration::ZERO, pending()).await, at(2));
+            assert_eq!(dns.resolve_by("node", Duration::ZERO, pending()).await, at(2));
         });
     }
 }
