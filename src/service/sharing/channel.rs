@@ -1,4 +1,4 @@
-//! Encrypted messages on a stream.
+//! Encrypted messages on a stream, and the listener that authenticates incoming ones.
 //!
 //! People do not have the cluster's secret, so they cannot use the links between nodes. A channel uses the Noise pattern
 //! NK: the caller knows the public key of the other side, and then proves its own identity with a signed `Hello`.
@@ -8,17 +8,22 @@
 //! server:            record (handshake), records ...      message = length (u32), request id, value; in any records
 //! ```
 
-use super::identity::ExchangeKey;
-use super::records::PIECE_BYTES;
+use super::identity::{ExchangeKey, PersonId};
+use super::records::{CircleId, PIECE_BYTES};
 use super::secret::{Entropy, Secret, encode};
+use super::wire::{Conditional, PeerRequest, PeerResponse};
+use crate::base::connection_limit::{ConnectionId, ConnectionLimit};
 use crate::base::time::Time;
-use crate::component::{Context, NetComponent, StreamId, StreamInput, StreamOp};
+use crate::component::{Context, Inspection, NetComponent, StreamId, StreamInput, StreamOp};
 use bytes::{Buf, BytesMut};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use snow::params::{CipherChoice, DHChoice, HashChoice};
 use snow::resolvers::{CryptoResolver, DefaultResolver, RingResolver};
 use snow::types::{Cipher, Dh, Hash, Random};
 use snow::{Builder, HandshakeState, TransportState};
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 /// The first bytes of a connection. No other protocol on a node's port begins with this first byte.
@@ -26,12 +31,12 @@ pub const PROTOCOL: &[u8] = b"\xf7share1\n";
 const PATTERN: &str = "Noise_NK_25519_ChaChaPoly_SHA256";
 const TAG_BYTES: usize = 16;
 const RECORD_BYTES_MAX: usize = 65_535 - TAG_BYTES;
-/// Maximum size of a message from a caller who is not known yet.
-const STRANGER_BYTES_MAX: usize = 4 << 10;
-const MESSAGE_BYTES_MAX: usize = PIECE_BYTES as usize + STRANGER_BYTES_MAX;
+/// Maximum size of a message from a caller who is not authenticated yet.
+const UNAUTHENTICATED_BYTES_MAX: usize = 4 << 10;
+const MESSAGE_BYTES_MAX: usize = PIECE_BYTES as usize + UNAUTHENTICATED_BYTES_MAX;
 const READ_WINDOW_BYTES: u64 = 64 << 10;
-/// While a long message arrives, its sender gets an empty record after each such time.
-const RECEIPT_PAUSE: Duration = Duration::from_secs(2);
+/// While a long message arrives, its sender gets an empty record at this interval, as a keep-alive.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The reason why a channel cannot be used any longer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,7 +78,7 @@ impl ChannelCodec {
 
     pub fn server(key: &Secret, entropy: &Entropy) -> Self {
         let handshake = builder(entropy).local_private_key(&key.0).and_then(Builder::build_responder);
-        ChannelCodec::new(handshake, PROTOCOL.len(), STRANGER_BYTES_MAX)
+        ChannelCodec::new(handshake, PROTOCOL.len(), UNAUTHENTICATED_BYTES_MAX)
     }
 
     fn new(handshake: Result<HandshakeState, snow::Error>, prefix_left: usize, message_bytes_max: usize) -> Self {
@@ -198,9 +203,10 @@ impl Channel {
                     self.last_receipt = cx.now();
                 } else if bytes.len() > 2 + TAG_BYTES
                     && self.codec.outgoing.is_empty()
-                    && cx.now().since(self.last_receipt) >= RECEIPT_PAUSE
+                    && cx.now().since(self.last_receipt) >= KEEP_ALIVE_INTERVAL
                 {
-                    // On a thin link, the sender's other requests wait behind this message, so it would hear nothing.
+                    // On a slow link, the sender's other requests wait behind this message. Without a keep-alive, it
+                    // would get no answers and give up.
                     self.last_receipt = cx.now();
                     self.codec.write_record(&[]);
                 }
@@ -263,6 +269,159 @@ impl Random for Entropy {
     fn try_fill_bytes(&mut self, out: &mut [u8]) -> Result<(), snow::Error> {
         self.fill(out);
         Ok(())
+    }
+}
+
+/// Maximum number of unanswered requests on one channel. A peer needs at most seven.
+const REQUESTS_MAX: usize = 8;
+/// A channel is closed if the caller leaves more than this number of bytes unread.
+const UNREAD_BYTES_MAX: usize = 8 << 20;
+const CHANNELS_PER_PERSON_MAX: usize = 16;
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// The sender of a request, who has signed a `Hello` on this channel.
+#[derive(Clone, Copy, Debug)]
+pub struct Requester {
+    stream: StreamId,
+    request: u64,
+    pub(super) circle: CircleId,
+    pub(super) person: PersonId,
+}
+
+struct IncomingChannel {
+    channel: Channel,
+    connection: ConnectionId,
+    /// The signer of the `Hello`. That alone proves no membership, because anybody can sign with a new key.
+    signer: Option<(CircleId, PersonId)>,
+    /// Whether the signer has received a `Welcome`.
+    is_member: bool,
+    unanswered: usize,
+}
+
+impl IncomingChannel {
+    /// Returns the signer, or `None` if the protocol forbids the request now.
+    fn authenticate(&mut self, request: &PeerRequest) -> Option<(CircleId, PersonId)> {
+        let PeerRequest::Hello(hello) = request else { return self.signer.filter(|_| self.is_member) };
+        let introduction = &hello.value.introduction;
+        let is_for_this_channel = self.channel.codec.handshake_hash() == Some(hello.value.handshake);
+        if self.signer.is_some() || !is_for_this_channel || !hello.is_from(introduction.person) {
+            return None;
+        }
+        self.signer = Some((introduction.circle, introduction.person));
+        self.signer
+    }
+}
+
+/// The incoming channels of a directory or a peer: authenticates each caller, and enforces its limits.
+pub(super) struct Listener {
+    /// The private key that callers expect. Connections are refused until the key is known.
+    pub(super) key: Option<Secret>,
+    entropy: Entropy,
+    channels: BTreeMap<StreamId, IncomingChannel>,
+    /// Channels of members count as busy, so unauthenticated callers can displace only each other.
+    limit: ConnectionLimit<StreamId>,
+    malformed: u64,
+}
+
+impl Listener {
+    pub(super) fn new(key: Option<Secret>, channels_max: usize, entropy: Entropy) -> Self {
+        let limit = ConnectionLimit::new(channels_max, Duration::MAX);
+        Listener { key, entropy, channels: BTreeMap::new(), limit, malformed: 0 }
+    }
+
+    /// Handles an input of an incoming stream. Each returned request needs one call of [`Listener::respond`].
+    pub(super) fn handle(
+        &mut self,
+        stream: StreamId,
+        input: StreamInput,
+        cx: &mut Context<'_, impl NetComponent>,
+    ) -> Vec<(Requester, Conditional<PeerRequest>)> {
+        if let StreamInput::Opened { name, .. } = &input {
+            self.accept(stream, name, cx);
+        }
+        self.read(stream, input, cx).unwrap_or_else(|end| {
+            self.malformed += u64::from(end == ChannelEnd::Malformed);
+            self.close(stream, cx);
+            Vec::new()
+        })
+    }
+
+    fn accept(&mut self, stream: StreamId, address: &str, cx: &mut Context<'_, impl NetComponent>) {
+        let Some(key) = &self.key else { return cx.stream(stream, StreamOp::Reset("not ready".into())) };
+        let channel = Channel::new(stream, ChannelCodec::server(key, &self.entropy), cx.now());
+        let ip = address.parse().map_or(Ipv4Addr::UNSPECIFIED.into(), |address: SocketAddr| address.ip());
+        let (connection, displaced) = self.limit.connected(ip, stream, cx.now());
+        let incoming = IncomingChannel { channel, connection, signer: None, is_member: false, unanswered: 0 };
+        self.channels.insert(stream, incoming);
+        if let Some(displaced) = displaced {
+            self.close(displaced, cx);
+        }
+    }
+
+    fn read(
+        &mut self,
+        stream: StreamId,
+        input: StreamInput,
+        cx: &mut Context<'_, impl NetComponent>,
+    ) -> Result<Vec<(Requester, Conditional<PeerRequest>)>, ChannelEnd> {
+        let incoming = self.channels.get_mut(&stream).ok_or(ChannelEnd::Closed)?;
+        let mut requests = Vec::new();
+        let received: Vec<(u64, Conditional<PeerRequest>)> = incoming.channel.handle(input, cx)?;
+        for (id, request) in received {
+            let (circle, person) = incoming.authenticate(&request.value).ok_or(ChannelEnd::Malformed)?;
+            incoming.unanswered += 1;
+            if incoming.unanswered > REQUESTS_MAX {
+                return Err(ChannelEnd::Malformed);
+            }
+            self.limit.progress(incoming.connection, cx.now());
+            requests.push((Requester { stream, request: id, circle, person }, request));
+        }
+        Ok(requests)
+    }
+
+    /// Sends a response. A `Welcome` allows the caller to send further requests.
+    pub(super) fn respond(&mut self, to: Requester, response: &PeerResponse, cx: &mut Context<'_, impl NetComponent>) {
+        if let PeerResponse::Welcome(_) = response {
+            self.admit(to, cx);
+        }
+        let Some(incoming) = self.channels.get_mut(&to.stream) else { return };
+        incoming.unanswered -= 1;
+        incoming.channel.send(to.request, response, cx);
+        if incoming.channel.codec.outgoing.len() > UNREAD_BYTES_MAX {
+            self.close(to.stream, cx);
+        }
+    }
+
+    fn admit(&mut self, member: Requester, cx: &mut Context<'_, impl NetComponent>) {
+        let Some(incoming) = self.channels.get_mut(&member.stream) else { return };
+        incoming.is_member = true;
+        incoming.channel.codec.trust();
+        let displaced = self.limit.request_begins(incoming.connection, cx.now()).unwrap_or(Some(member.stream));
+        let signer = incoming.signer;
+        let mut same_person = self.channels.iter().rev().filter(|(_, other)| other.is_member && other.signer == signer);
+        let oldest = same_person.nth(CHANNELS_PER_PERSON_MAX).map(|(stream, _)| *stream);
+        for stream in displaced.into_iter().chain(oldest) {
+            self.close(stream, cx);
+        }
+    }
+
+    pub(super) fn close_silent(&mut self, cx: &mut Context<'_, impl NetComponent>) {
+        let silent = self.channels.values().filter(|incoming| incoming.channel.silence(cx.now()) > SILENCE_MAX);
+        for stream in silent.map(|incoming| incoming.channel.stream).collect::<Vec<_>>() {
+            self.close(stream, cx);
+        }
+    }
+
+    fn close(&mut self, stream: StreamId, cx: &mut Context<'_, impl NetComponent>) {
+        if let Some(incoming) = self.channels.remove(&stream) {
+            self.limit.closed(incoming.connection);
+            incoming.channel.close(cx);
+        }
+    }
+
+    pub(super) fn inspect(&self, into: &mut Inspection) {
+        into.row("connected peers", self.channels.values().filter(|incoming| incoming.is_member).count());
+        into.row("malformed connections", self.malformed);
     }
 }
 

@@ -243,14 +243,18 @@ impl Loan {
         self.devices.get(&device).map_or(has_file && self.devices.len() < DEVICES_MAX, |listed| *listed != has_file)
     }
 
-    /// Returns the version for a grant that holds only if this loan is still as the owner has seen it. A revocation leaves
-    /// the signed version as it is, so the next number would not do.
+    /// Returns a version for the next grant that makes it a compare-and-swap: the directory accepts it only if this
+    /// loan is still as the owner has seen it. The next number would not do, because a revocation does not change the
+    /// signed version. So the step to the new version encodes the loan's status and the time of its last change.
+    ///
+    /// Returns `None` after 32,768 or more such grants: versions must rise, and leave room for peers that only add 1.
     ///
     /// Versions must rise, and leave room for peers that count on. So there is none after 32,768 or more guarded grants.
     pub fn guarded_version(&self) -> Option<u32> {
         const STEP_MIN: u32 = 1 << 15;
         let seen: u32 = (self.since % 2048) as u32 * 8 + self.status as u32;
-        // Two guards of one version differ by an even number below `STEP_MIN`. So neither can follow the other.
+        // Two guarded versions of one grant differ by an even number below `STEP_MIN`. That is no valid step, so a
+        // stale one cannot be accepted after the other.
         self.terms().version.checked_add(STEP_MIN + 2 * seen).filter(|version| *version < 1 << 31)
     }
 

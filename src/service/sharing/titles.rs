@@ -82,7 +82,8 @@ impl TitleKeys {
         let is_known = renewal.generation == self.generation;
         let current = if is_known { self.current.clone() } else { me.unseal(renewal.sealed.get(&me.id())?, RENEWAL)? };
         let older: Vec<Secret> = postcard::from_bytes(&current.decrypt(&renewal.older, RENEWAL)?).ok()?;
-        // The cluster could seal a key of its own for everybody. Only a member knows the earlier key.
+        // A dishonest cluster could seal a key of its own for everybody. So the renewal must contain the current key,
+        // which only members know.
         let is_genuine = is_known || older.get(self.generation as usize) == Some(&self.current);
         is_genuine.then_some(TitleKeys { generation: renewal.generation, current, older })
     }

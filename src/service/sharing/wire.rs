@@ -156,7 +156,8 @@ pub enum Action {
         terms: InvitationTerms,
         generation: u32,
     },
-    /// `people` is the number of people that the sender knew. A person who has just joined would miss the new key.
+    /// `people` is the number of people that the sender knew. The directory refuses the removal if somebody has joined
+    /// since, because that person would not get the new key.
     Remove {
         person: PersonId,
         renewal: KeyRenewal,
@@ -166,7 +167,8 @@ pub enum Action {
     HandOver(PersonId),
 }
 
-/// What the author of a command has seen. The directory refuses the command if a later decision has overtaken it.
+/// The state on which the author of a command has based it. The directory refuses the command if a later decision of
+/// the owner conflicts with it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Precondition {
     /// For a grant: the owner has neither denied nor revoked these views after this position.
@@ -176,14 +178,15 @@ pub enum Precondition {
 }
 
 impl Precondition {
-    /// The answer if a precondition does not hold. The directory gives it for no other fault of a grant or revocation.
+    /// The refusal if a precondition does not hold. No other fault of a grant or a revocation gives this one, so a peer
+    /// can recognise it.
     pub const REFUSAL: Refusal = Refusal::NoSuchRequest;
 }
 
 /// A request or a log entry, and the precondition of its command.
 ///
-/// The precondition follows the bytes of the value, where a program of cluster level 3 does not look. So a peer need
-/// not know the version of its node, nor a node the level at which its entry will be applied.
+/// The precondition is appended to the bytes of the value, and programs of cluster level 3 ignore such a tail. So a
+/// peer need not know the version of its node, nor a node the level at which its entry will be applied.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Conditional<T> {
     pub value: T,

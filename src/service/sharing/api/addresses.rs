@@ -22,7 +22,8 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// Returns the options, completed by the last start. `own_server` is the address in the invitations of an own cluster.
+    /// Returns the addresses in the options, with those of the last start for the missing ones. If the peer runs its
+    /// own cluster, `own_server` is the address in its invitations.
     pub(super) fn choose(options: &PeerOptions, own_server: Option<&str>) -> Result<Self, SharingError> {
         let saved = std::fs::read(options.profile.join(FILE)).ok().and_then(|text| serde_json::from_slice(&text).ok());
         // The profile of an older program has only the address in its invitations.
@@ -32,7 +33,8 @@ impl Addresses {
             ..Addresses::default()
         });
         let mut chosen = remembered.with(options);
-        // A laptop changes its network. Its pictures then come from the cluster's copies.
+        // A laptop may have changed its network, so the remembered address may be gone. Viewers then get its pictures
+        // from the cluster's copies.
         if let (Some(listen), None, None) = (&chosen.listen, &options.listen, own_server)
             && let Err(error) = TcpListener::bind(listen)
         {

@@ -21,11 +21,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The pictures whose files have moved or are absent. A picture's label is fixed, so the peer records these changes here.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct FolderHistory {
-    /// The present folder of each picture whose file has moved.
+    /// The current folder of each picture whose file has moved.
     moved: BTreeMap<PictureId, u64>,
     /// These pictures stay absent also when other files appear, for example in the empty mount point.
     absent: BTreeSet<PictureId>,
-    /// The present content of each file that has changed only in parts that the viewers do not get.
+    /// The current content of each file that has changed only in parts that the viewers do not get.
     edited: BTreeMap<PictureId, u64>,
 }
 
@@ -37,7 +37,7 @@ impl FolderHistory {
         history
     }
 
-    /// Returns the source of a picture with the present content.
+    /// Returns the source of a picture with the current content.
     pub(super) fn present(&self, picture: PictureId, source: SourceFile) -> SourceFile {
         SourceFile { content: self.edited.get(&picture).copied().unwrap_or(source.content), ..source }
     }
@@ -54,7 +54,7 @@ pub(super) enum FileContent {
     Read(u64),
 }
 
-/// One look at the folder. Folders and names are hashes, as in [`SourceFile`].
+/// One scan of the folder. Folders and names are hashes, as in [`SourceFile`].
 pub(super) struct FolderScan<'a> {
     pub(super) folder: u64,
     pub(super) files: &'a BTreeMap<u64, FileContent>,
@@ -97,7 +97,8 @@ impl FolderScan<'_> {
                 _ if has_file(&source) => {}
                 Some(FileContent::Changing) => is_settled &= home != self.folder,
                 _ if home != self.folder => plan.without_file.extend(origins.contains(&source.folder).then_some(id)),
-                // Each card of a camera has the same names.
+                // Another file under the same name is no new version here: all memory cards of a camera use the same
+                // names.
                 Some(FileContent::Read(_)) if is_absent => plan.without_file.push(id),
                 Some(&FileContent::Read(content))
                     if self.without_room.contains(&(source.name, content)) || published.contains(&source.name) =>

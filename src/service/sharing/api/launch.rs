@@ -1,12 +1,11 @@
 //! Starts a peer: its profile, its node, and for the first person without an invitation also a cluster.
 
 use super::addresses::{Addresses, from_inside};
-use super::folder_memory::FolderMemory;
 use super::images::ImageFiles;
 use super::options::PeerOptions;
 use super::peer::{Peer, PeerNodes};
 use super::profile_folder::ProfileFolder;
-use super::watched_folder::WatchedFolder;
+use super::watched_folder::{FolderMemory, WatchedFolder};
 use super::{local, system_entropy};
 use crate::node::{Node, Running, StartError};
 use crate::runtime::transport::LISTEN_CALL;

@@ -6,15 +6,13 @@
 //! | `circles` | adds the directory to a node, and creates circles |
 //! | `options` `addresses` `profile_folder` `launch` | starts a peer |
 //! | `peer` `page` | the peer's handle; its web page |
-//! | `watched_folder` `seen_files` `folder_plan` | scans a folder; tells which files were deleted; decides what to publish and withdraw |
-//! | `folder_memory` `folder_report` | what the watcher remembers; what it tells the user |
+//! | `watched_folder` `folder_plan` `folder_report` | scans a folder; decides what to publish and withdraw; tells the user |
 //! | `images` `erased` | checks and prepares pictures, and hides them in covers; removes the colours of erased pixels |
 
 mod addresses;
 mod circles;
 mod directory_part;
 mod erased;
-mod folder_memory;
 mod folder_plan;
 mod folder_report;
 mod images;
@@ -24,7 +22,6 @@ mod options;
 mod page;
 mod peer;
 mod profile_folder;
-mod seen_files;
 mod watched_folder;
 
 pub(crate) use directory_part::add_state_machine;

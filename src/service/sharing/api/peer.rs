@@ -71,11 +71,11 @@ pub struct Peer {
     page: Arc<std::sync::Mutex<Option<PageServer>>>,
     id: PersonId,
     timeout: Duration,
-    /// With the time at which its command has begun.
+    /// The caller in another process, and the time at which its command began.
     caller: Option<(Arc<dyn RemoteCaller>, Time)>,
 }
 
-/// Somebody in another process for whom a handle works.
+/// A caller in another process, such as the CLI, on whose behalf a handle works.
 pub(crate) trait RemoteCaller: std::fmt::Debug + Send + Sync {
     /// Returns `false` if the caller has given up.
     fn is_waiting(&self) -> bool;

@@ -48,7 +48,8 @@ impl ProfileFolder {
         self.dir.join(MIRROR).exists()
     }
 
-    /// Checks that a folder without keys is new. A guest gets no cluster that a failed first start has left.
+    /// Checks that a profile without keys is really new. If the person joins by invitation (`is_guest`), moves aside
+    /// the cluster that a failed first start may have left.
     pub(super) fn prepare_new_person(&self, is_guest: bool) -> Result<(), SharingError> {
         if self.has_joined() || fs::read_dir(self.dir.join("own")).is_ok_and(|mut files| files.next().is_some()) {
             let why = "the file is missing, although this profile was in use: restore it from any \

@@ -3,27 +3,26 @@
 //! The encrypted label of a picture names its source file. The watcher polls: polling works on network drives, and two
 //! equal scans show that nobody writes to a file at the moment. `folder_plan` has the rules.
 
-use super::folder_memory::FolderMemory;
-use super::folder_plan::{FileContent, FolderPlan, FolderScan};
+use super::folder_plan::{FileContent, FolderHistory, FolderPlan, FolderScan};
 use super::folder_report::FolderReport;
 use super::images::read_picture_file;
 use super::local;
 use super::options::PublishOptions;
 use super::peer::Peer;
-use super::seen_files::{DirectoryId, FileStamp, SeenFiles};
+use super::profile_folder::replace;
 use crate::service::sharing::error::{Refusal, SharingError};
-use crate::service::stego::image_file::note_on_file;
-
+use crate::service::sharing::invitation::{checked, with_checksum};
 use crate::service::sharing::peer::{Catalog, PeerOperation, PictureInfo, Profile, SkippedFile};
 use crate::service::sharing::records::SourceFile;
-use crate::service::sharing::secret::Secret;
+use crate::service::sharing::secret::{Secret, encode};
 use crate::service::sharing::titles::{name_order, printable};
+use crate::service::stego::image_file::note_on_file;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io, thread};
 
 const SCAN_PAUSE: Duration = Duration::from_millis(250);
@@ -35,7 +34,7 @@ const SKIPPED_PAUSE: Duration = Duration::from_secs(600);
 const SKIPPED_LISTED_MAX: usize = 100;
 /// A file counts as gone only after this time. Editors and copying programs remove a file while they replace it.
 const GONE_AFTER: Duration = Duration::from_secs(3);
-/// A new version with so many zeros in a row may be a copy that has got its length first, and has stalled.
+/// A new version with this many zeros in a row may be a stalled copy, whose program has set the file's length first.
 const ZEROS: [u8; 256] = [0; 256];
 /// Such a version counts after this time, because its picture may really have a black area.
 const UNFINISHED_FOR: Duration = Duration::from_secs(120);
@@ -197,7 +196,7 @@ impl WatchedFolder {
             log::warn!(target: "nodewright::sharing", "{dir:?} lacks the files of {pictures} pictures, which stay published");
         }
         plan.withdraw.iter().try_for_each(|picture| peer.run(PeerOperation::Withdraw(*picture)))?;
-        // Only the files of pictures are witnesses: a text file may stay while all photos are replaced.
+        // Remember only the files of pictures: a text file may stay while all photos are replaced, and would hide that.
         let (catalog, withdrawn) = (peer.catalog()?, BTreeSet::from_iter(plan.withdraw));
         let kept = catalog.pictures.iter().filter(|it| !withdrawn.contains(&it.id));
         let sources = kept.filter_map(|it| Some(self.memory.history().present(it.id, it.source?)));
@@ -211,7 +210,8 @@ impl WatchedFolder {
         self.publish_all(new, peer)
     }
 
-    /// Goes on after a file that finds no room: a smaller one may fit, and a new version can take the room of the old.
+    /// Publishes the files. Continues after one that exceeds the quota: a smaller one may fit, and a new version can
+    /// take the space of the old.
     fn publish_all(&mut self, files: Vec<(OsString, SourceFile)>, peer: &Peer) -> Result<(), SharingError> {
         let (mut outcome, mut refused_bytes, mut without_room) = (Ok(()), u64::MAX, BTreeSet::new());
         for (name, source) in files {
@@ -354,5 +354,119 @@ fn cause(error: SharingError) -> String {
     match error {
         SharingError::BadPicture(cause) | SharingError::Invalid(cause) => cause,
         other => other.to_string(),
+    }
+}
+
+/// The size of a file, and the time of its last change in seconds and nanoseconds. A copy gets a new time.
+type FileStamp = (u64, i64, i64);
+/// The device, the inode and the time of creation. A new directory may get the inode of a deleted one.
+type DirectoryId = (u64, u64, Option<SystemTime>);
+
+/// Tells a deleted file from one that has not been copied back yet, for example after the folder was emptied or its
+/// disk was exchanged.
+///
+/// A file counts as deleted only if it was seen since the folder's content was last replaced. Any file with an
+/// unchanged stamp proves that no such replacement has happened, also across a restart. Names are hashes.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct SeenFiles {
+    stamps: BTreeMap<u64, FileStamp>,
+    /// Not stored, because the numbers of devices change when a machine starts.
+    #[serde(skip)]
+    directory: Option<DirectoryId>,
+}
+
+impl SeenFiles {
+    fn contains(&self, name: u64) -> bool {
+        self.stamps.contains_key(&name)
+    }
+
+    /// Takes in one scan. Only files that were read completely count as seen. Returns whether the folder seems to be
+    /// replaced: no file is left untouched, and that is more than the edit of its only file.
+    fn update(&mut self, directory: DirectoryId, present: &[(u64, FileStamp)], is_read: impl Fn(u64) -> bool) -> bool {
+        let has_unchanged_file = present.iter().any(|(name, stamp)| self.stamps.get(name) == Some(stamp));
+        let is_replaced =
+            !has_unchanged_file && (self.stamps.len() > 1 || self.directory.is_some_and(|it| it != directory));
+        let is_same_content = match self.directory.replace(directory) {
+            // If the only file was deleted, no unchanged file is left to prove anything.
+            Some(earlier) => earlier == directory && (has_unchanged_file || self.stamps.len() == 1),
+            None => has_unchanged_file,
+        };
+        if !is_same_content {
+            self.stamps.clear();
+        }
+        self.stamps.extend(present.iter().copied().filter(|(name, _)| is_read(*name)));
+        is_replaced
+    }
+
+    fn retain(&mut self, is_needed: impl Fn(u64) -> bool) {
+        self.stamps.retain(|name, _| is_needed(*name));
+    }
+}
+
+const HISTORY_FILE: &str = "folder.history";
+const SEEN_FILE: &str = "folder.seen";
+
+/// What the watcher remembers across restarts, in two files of the profile.
+pub(super) struct FolderMemory {
+    profile: PathBuf,
+    history: FolderHistory,
+    seen: SeenFiles,
+}
+
+impl FolderMemory {
+    /// A missing or damaged file gives an empty history. The next scan recognises moved files again.
+    pub(super) fn load(profile: &Path) -> Self {
+        FolderMemory {
+            profile: profile.into(),
+            history: load(&profile.join(HISTORY_FILE)),
+            seen: load(&profile.join(SEEN_FILE)),
+        }
+    }
+
+    fn seen(&self) -> &SeenFiles {
+        &self.seen
+    }
+
+    fn store_seen(&mut self, seen: &SeenFiles) -> Result<(), SharingError> {
+        if *seen != self.seen {
+            replace(&self.profile, SEEN_FILE, &with_checksum(encode(seen)))?;
+            self.seen = seen.clone();
+        }
+        Ok(())
+    }
+
+    fn history(&self) -> &FolderHistory {
+        &self.history
+    }
+
+    fn store(&mut self, history: FolderHistory) -> Result<(), SharingError> {
+        if history != self.history {
+            replace(&self.profile, HISTORY_FILE, &with_checksum(encode(&history)))?;
+            self.history = history;
+        }
+        Ok(())
+    }
+}
+
+fn load<T: serde::de::DeserializeOwned + Default>(path: &Path) -> T {
+    let saved = std::fs::read(path).unwrap_or_default();
+    checked(&saved).and_then(|bytes| postcard::from_bytes(bytes).ok()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_file_stays_seen_only_in_the_same_filling() {
+        for (restarts, inode, time, stays) in
+            [(false, 1, 1, true), (false, 2, 1, false), (false, 1, 2, false), (true, 2, 1, true), (true, 1, 2, false)]
+        {
+            let mut seen = SeenFiles::default();
+            seen.update((0, 1, None), &[(7, (9, 1, 0)), (8, (9, 1, 0))], |_| true);
+            seen.directory.take_if(|_| restarts);
+            assert_eq!(seen.update((0, inode, None), &[(8, (9, time, 0))], |_| true), time != 1);
+            assert_eq!((seen.contains(7), seen.contains(8)), (stays, true), "{restarts} {inode} {time}");
+        }
     }
 }

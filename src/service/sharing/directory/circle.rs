@@ -1,21 +1,21 @@
-//! One circle: people who can see the names and titles of each other.
+//! One circle: people who can see each other's names and titles. [`Circle`] applies their commands, [`Loans`] has the
+//! rules for grants and views, [`OwnerRefusals`] checks preconditions, and [`PeerSessions`] detects repeated commands.
 
 use super::EntryContext;
 use super::feed::Feed;
-use super::loans::{ClusterShares, Loans};
-use super::refusals::OwnerRefusals;
-use super::sessions::PeerSessions;
-use crate::base::codec::Undecodable;
-use crate::base::codec::put_head;
+use crate::base::codec::{Undecodable, put_head};
 use crate::protocol::replicated_log::{Fields, Pieces};
 use crate::service::sharing::error::{Refusal, require};
-use crate::service::sharing::identity::{PersonId, PictureId, SEALED_SECRET_BYTES};
+use crate::service::sharing::identity::{PersonId, PictureId, SEALED_SECRET_BYTES, Signed};
 use crate::service::sharing::records::{
-    CopyState, DEVICES_MAX, DeviceId, GrantStatus, Person, Picture, Record, RecordKey, Records, RequestStatus,
-    ViewRequest,
+    CopyState, DEVICES_MAX, DeviceId, Grant, GrantStatus, Loan, Person, Picture, Record, RecordKey, Records,
+    RequestStatus, ViewRequest,
 };
+use crate::service::sharing::secret::Secret;
 use crate::service::sharing::titles::{CircleText, KeyRenewal};
-use crate::service::sharing::wire::{Action, Command, CommandOutcome, Introduction, InvitationTerms};
+use crate::service::sharing::wire::{
+    Action, Command, CommandOutcome, Introduction, InvitationTerms, Precondition, Reservation,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ pub(super) struct Circle {
     invitations: BTreeMap<PersonId, OpenInvitation>,
     /// The member who may remove people: the person who joined first, until a hand-over.
     first_person: Option<PersonId>,
-    /// Follows the other fields, but only in a snapshot whose version says so.
+    /// Not derived, because a snapshot has this field only if its version byte says so.
     #[serde(skip)]
     pub(super) refusals: OwnerRefusals,
 }
@@ -65,7 +65,7 @@ impl Circle {
         self.feed.records()
     }
 
-    /// Appends the encoding, which shares this circle until it is written.
+    /// Appends the circle to a snapshot. The encoding is lazy, and holds a reference to the circle until it is written.
     pub(super) fn write(self: &Arc<Self>, out: &mut Pieces) {
         Feed::write(self, |it| &it.feed, out);
         out.put_map(self, |it| &it.obsolete_copies);
@@ -136,7 +136,8 @@ impl Circle {
         if command.number < session.last_number {
             return Some(Err(Refusal::Replayed));
         }
-        // A remembered answer must not contain a share: a revocation may come before the repetition.
+        // Run a repeated `Reserve` again instead of remembering its answer. That answer contains the share, and the
+        // grant may have been revoked since.
         let runs_again = matches!(command.action, Action::Reserve(_)) || planted!(entry.mutant, RepetitionApplied);
         if command.number == session.last_number && !runs_again {
             return Some(session.last_outcome.map(|()| None));
@@ -306,7 +307,8 @@ impl Circle {
         entry: EntryContext,
     ) -> Result<(), Refusal> {
         let person = self.records().member(id)?.clone();
-        // The directory cannot check the new key. Any member who may renew the key could make it unusable for all.
+        // Only one member may remove people: the directory cannot check the new title key, so whoever may renew it
+        // could make it unusable for all.
         require(id != from && self.first_person == Some(from), Refusal::MayNotRemove)?;
         let knows_everybody = people as usize == self.records().people().count();
         require(knows_everybody && renewal.generation == self.generation() + 1, Refusal::Conflict)?;
@@ -352,6 +354,212 @@ impl Circle {
                 None => return,
             }
         }
+    }
+}
+
+/// The cluster level that [`Loan::guarded_version`] needs.
+const GUARD_LEVEL: u8 = 3;
+
+/// The cluster's share of each active grant. Shares are no records, so no query can return a share.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct ClusterShares(BTreeMap<(PictureId, PersonId), Secret>);
+
+/// The rules for grants and views. Changes loans and their shares together, for one log entry.
+///
+/// A view has two steps. `reserve` records the view and releases the cluster's share. `open` uses the view up, and
+/// succeeds once for each ticket. A ticket is only the number of the view, so after a crash any device of the viewer
+/// continues with the same ticket, even one that has lost its disk.
+struct Loans<'a> {
+    feed: &'a mut Feed,
+    shares: &'a mut ClusterShares,
+    entry: EntryContext,
+}
+
+impl ClusterShares {
+    /// Appends the encoding of the shares of `owner`.
+    fn write<S: Send + Sync + 'static>(owner: &Arc<S>, shares: fn(&S) -> &Self, out: &mut Pieces) {
+        out.put_map(owner, move |it| &shares(it).0);
+    }
+
+    fn read(&mut self, fields: &mut Fields<'_, '_>) -> Result<(), Undecodable> {
+        fields.elements(|(key, share)| _ = self.0.insert(key, share))
+    }
+}
+
+impl Loans<'_> {
+    fn grant(&mut self, owner: PersonId, grant: Signed<Grant>, share: Secret) -> Result<(), Refusal> {
+        let (records, terms) = (self.feed.records(), &grant.value.terms);
+        let picture = records.picture_of(owner, terms.picture)?;
+        records.member(terms.viewer)?;
+        require(terms.viewer != owner, Refusal::OwnPicture)?;
+        let fits = terms.owner == owner && terms.body_hash == picture.body.hash;
+        require(fits && grant.value.viewer_share.len() == SEALED_SECRET_BYTES, Refusal::Malformed)?;
+        require(terms.until.is_none_or(|until| until > self.entry.now), Refusal::Expired)?;
+        let earlier = records.loan(terms.picture, terms.viewer).ok();
+        // Require the next version, so that an old grant cannot be replayed, for example after a revocation.
+        let earlier_version = earlier.map_or(0, |loan| loan.terms().version);
+        let guarded = earlier.filter(|_| self.entry.level >= GUARD_LEVEL).and_then(Loan::guarded_version);
+        require([earlier_version.checked_add(1), guarded].contains(&Some(terms.version)), Refusal::Conflict)?;
+        self.feed.has_room(owner, RecordKey::Loan(terms.picture, terms.viewer))?;
+
+        let (used, reserved, devices) = match earlier {
+            Some(loan) if !planted!(self.entry.mutant, GrantResetsCount) => {
+                (loan.used, loan.reserved, loan.devices.clone())
+            }
+            _ => Default::default(),
+        };
+        self.shares.0.insert((terms.picture, terms.viewer), share);
+        let (since, last_look) = (self.entry.now, earlier.and_then(|loan| loan.last_look));
+        self.store(Loan { grant, status: GrantStatus::Active, since, used, last_look, reserved, devices });
+        Ok(())
+    }
+
+    fn revoke(&mut self, owner: PersonId, picture: PictureId, viewer: PersonId) -> Result<(), Refusal> {
+        self.feed.records().picture_of(owner, picture)?;
+        let loan = self.feed.records().loan(picture, viewer)?.clone();
+        if !planted!(self.entry.mutant, RevocationIgnored) {
+            self.end(loan, GrantStatus::Revoked);
+        }
+        Ok(())
+    }
+
+    fn reserve(&mut self, viewer: PersonId, picture: PictureId) -> Result<Reservation, Refusal> {
+        let loan = self.active(picture, viewer)?;
+        let cluster_share = self.shares.0.get(&(picture, viewer)).ok_or(Refusal::Revoked)?.clone();
+        let reservation = Reservation { ticket: loan.used + 1, grant: loan.grant.clone(), cluster_share };
+        if loan.reserved < reservation.ticket && !planted!(self.entry.mutant, ShareWithoutCount) {
+            self.store(Loan { reserved: reservation.ticket, ..loan });
+        }
+        Ok(reservation)
+    }
+
+    fn open(&mut self, viewer: PersonId, picture: PictureId, ticket: u32, version: u32) -> Result<(), Refusal> {
+        let loan = self.active(picture, viewer)?;
+        let is_unused = ticket > loan.used || planted!(self.entry.mutant, TicketOpensTwice);
+        let is_reserved = ticket == loan.reserved || planted!(self.entry.mutant, ShareWithoutCount);
+        require(is_unused && is_reserved && version == loan.terms().version, Refusal::Conflict)?;
+        self.store(Loan { used: ticket, reserved: ticket, last_look: Some(self.entry.now), ..loan });
+        Ok(())
+    }
+
+    fn end(&mut self, loan: Loan, status: GrantStatus) {
+        self.shares.0.remove(&(loan.terms().picture, loan.terms().viewer));
+        self.feed.put(Record::Loan(Box::new(Loan { status, since: self.entry.now, ..loan })));
+    }
+
+    fn active(&self, picture: PictureId, viewer: PersonId) -> Result<Loan, Refusal> {
+        let loan = self.feed.records().loan(picture, viewer)?;
+        loan.allows_view()?;
+        // One entry expires only a limited number of records, so the status can be late.
+        require(loan.terms().until.is_none_or(|until| until > self.entry.now), Refusal::Expired)?;
+        Ok(loan.clone())
+    }
+
+    fn store(&mut self, loan: Loan) {
+        if loan.used >= loan.terms().views {
+            return self.end(loan, GrantStatus::UsedUp);
+        }
+        self.feed.put(Record::Loan(Box::new(loan)));
+    }
+}
+
+/// The cluster level from which refusals are remembered, and preconditions count.
+const PRECONDITION_LEVEL: u8 = 4;
+
+/// The feed's position after the last denial of each request, and after the last revocation of each loan, for checking
+/// [`Precondition`]s. The records are not enough for that: a new request replaces a denied one, and their times are
+/// whole seconds.
+///
+/// An entry lives as long as its record, so the limits of the records also bound this map.
+#[derive(Clone, Default)]
+pub(super) struct OwnerRefusals(BTreeMap<RecordKey, u64>);
+
+impl OwnerRefusals {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Appends the encoding of the refusals of `owner`.
+    pub(super) fn write<S: Send + Sync + 'static>(owner: &Arc<S>, refusals: fn(&S) -> &Self, out: &mut Pieces) {
+        out.put_map(owner, move |it| &refusals(it).0);
+    }
+
+    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> Result<(), Undecodable> {
+        fields.elements(|(key, position)| _ = self.0.insert(key, position))
+    }
+
+    /// Notes that the newest change in `feed` has denied or revoked the record with this key.
+    fn note(&mut self, key: RecordKey, feed: &Feed, entry: EntryContext) {
+        if entry.level >= PRECONDITION_LEVEL {
+            self.0.insert(key, feed.newest().position);
+        }
+    }
+
+    fn forget(&mut self, key: RecordKey) {
+        self.0.remove(&key);
+    }
+
+    /// Refuses an action of `from` that a later decision has overtaken.
+    pub(super) fn check(
+        &self,
+        from: PersonId,
+        action: &Action,
+        feed: &Feed,
+        entry: EntryContext,
+    ) -> Result<(), Refusal> {
+        let (picture, holds) = match (action, entry.precondition.filter(|_| entry.level >= PRECONDITION_LEVEL)) {
+            (Action::Grant { grant, .. }, Some(Precondition::NoRefusalAfter(seen))) => {
+                let (picture, viewer) = (grant.value.terms.picture, grant.value.terms.viewer);
+                let keys = [RecordKey::Request(picture, viewer), RecordKey::Loan(picture, viewer)];
+                // After a restore, the position of another epoch says nothing about this history.
+                let is_seen = |position: &u64| seen.epoch == feed.newest().epoch && *position <= seen.position;
+                (picture, keys.iter().filter_map(|key| self.0.get(key)).all(is_seen))
+            }
+            (&Action::Revoke { picture, viewer }, Some(Precondition::VersionAtMost(version))) => {
+                (picture, !feed.records().loan(picture, viewer).is_ok_and(|loan| loan.terms().version > version))
+            }
+            _ => return Ok(()),
+        };
+        // Check the ownership first, so that the refusal tells nobody else about the owner's decisions.
+        feed.records().picture_of(from, picture)?;
+        require(holds, Precondition::REFUSAL)
+    }
+}
+
+const SESSIONS_MAX: usize = 32;
+
+#[derive(Clone, Serialize, Deserialize)]
+struct PeerSession {
+    /// The log index at which the session began, so the id of an evicted session is never used again.
+    id: u64,
+    run: u128,
+    last_number: u64,
+    last_outcome: Result<(), Refusal>,
+}
+
+/// The sessions of one person, the most recently used first. They apply each command once, as the client sessions of
+/// Raft do.
+///
+/// A session belongs to one run of a peer, not to its profile, so copies of a profile do not disturb each other. A peer
+/// has one command in flight, and repeats it until the answer arrives.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct PeerSessions(Vec<PeerSession>);
+
+impl PeerSessions {
+    /// Returns the id of the run's session. A new session gets the id `index`.
+    fn attach(&mut self, run: u128, index: u64) -> u64 {
+        if let Some(session) = self.0.iter().find(|session| session.run == run) {
+            return session.id;
+        }
+        self.0.insert(0, PeerSession { id: index, run, last_number: 0, last_outcome: Err(Refusal::Replayed) });
+        self.0.truncate(SESSIONS_MAX);
+        index
+    }
+
+    fn get(&mut self, id: u64) -> Option<&mut PeerSession> {
+        let at = self.0.iter().position(|session| session.id == id)?;
+        self.0[..=at].rotate_right(1);
+        self.0.first_mut()
     }
 }
 

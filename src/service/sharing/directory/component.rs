@@ -8,10 +8,9 @@ use crate::base::id::Kind;
 use crate::base::time::Time;
 use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply};
 use crate::protocol::replicated_log::{Consistency, LogLeader, Propose, Query, ReadDate};
-use crate::service::sharing::channel::PROTOCOL;
+use crate::service::sharing::channel::{Listener, PROTOCOL, Requester};
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId, Signed};
-use crate::service::sharing::listener::{Listener, Requester};
 use crate::service::sharing::records::CircleId;
 use crate::service::sharing::secret::{Entropy, Secret, encode};
 use crate::service::sharing::wire::{
@@ -33,7 +32,7 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// Starts an operation on the file with this name. The outcome must arrive as [`Signal::Copied`] before the deadline.
 ///
-/// Services do not import each other, so the node supplies this function.
+/// The directory also runs without a file ring, so [`api`](crate::service::sharing::api) supplies this function.
 pub type CopyStore = fn(&str, CopyOperation, Time, CopyJob, &mut Context<'_, Directory>);
 
 #[derive(Clone)]
@@ -85,23 +84,27 @@ pub enum AfterLog {
     CleanedUp,
 }
 
-/// A step that needs the cluster's time.
+/// A step that waits for the cluster's time, which the log supplies.
 #[derive(Clone)]
-pub enum Dated {
+pub enum TimedStep {
     Propose(Box<DirectoryChange>, Option<Precondition>, AfterLog),
     CheckAdmission(Requester, Box<Introduction>),
     SendChanges(Requester, PeerResponse),
     FindDueWork,
 }
 
-impl Dated {
+impl TimedStep {
     fn deadline(&self, now: Time) -> Time {
-        if let Dated::Propose(.., AfterLog::CircleCreated(reply)) = self { reply.deadline() } else { now + LOG_TIMEOUT }
+        if let TimedStep::Propose(.., AfterLog::CircleCreated(reply)) = self {
+            reply.deadline()
+        } else {
+            now + LOG_TIMEOUT
+        }
     }
 }
 
 pub enum Signal {
-    Date(Box<Dated>, Result<u64, CallError>),
+    Date(Box<TimedStep>, Result<u64, CallError>),
     Tick,
     Log(AfterLog, Result<Bytes, CallError>),
     /// The content of the file that was read, or no bytes. `None` if the operation failed.
@@ -137,10 +140,10 @@ impl Directory {
         Directory { config, listener, cluster: None, awaits_key: false, leads: false, is_cleaning: false }
     }
 
-    fn dated(&mut self, step: Dated, date_ms: Result<u64, CallError>, cx: Cx<'_, '_>) {
+    fn date_arrived(&mut self, step: TimedStep, date_ms: Result<u64, CallError>, cx: Cx<'_, '_>) {
         let deadline = step.deadline(cx.now());
         match (step, date_ms.map(|ms| (self.config.clock)(Time(ms.saturating_mul(1_000_000))))) {
-            (Dated::Propose(change, precondition, then), Ok(now)) => {
+            (TimedStep::Propose(change, precondition, then), Ok(now)) => {
                 let copy_quota = self.config.copies.map(|_| self.config.copy_bytes_per_person);
                 let command =
                     encode(&Conditional { value: DirectoryEntry { now, copy_quota, change: *change }, precondition })
@@ -148,21 +151,21 @@ impl Directory {
                 let propose = Propose { channel: CHANNEL, command, key: None };
                 cx.call(propose, deadline, |answer| Signal::Log(then, answer.map(|answer| answer.reply)));
             }
-            (Dated::Propose(.., then), Err(error)) => self.log_answered(then, Err(error), cx),
-            (Dated::CheckAdmission(from, peer), Ok(now)) => {
+            (TimedStep::Propose(.., then), Err(error)) => self.log_answered(then, Err(error), cx),
+            (TimedStep::CheckAdmission(from, peer), Ok(now)) => {
                 let check = DirectoryQuery::CheckAdmission { peer: peer.clone(), now };
                 query(&check, Consistency::Linearizable, AfterLog::Attach(from, peer), cx);
             }
-            (Dated::SendChanges(to, PeerResponse::Changes(page, _)), Ok(now)) => {
+            (TimedStep::SendChanges(to, PeerResponse::Changes(page, _)), Ok(now)) => {
                 self.listener.respond(to, &PeerResponse::Changes(page, now), cx);
             }
-            (Dated::CheckAdmission(to, _) | Dated::SendChanges(to, _), _) => {
+            (TimedStep::CheckAdmission(to, _) | TimedStep::SendChanges(to, _), _) => {
                 self.respond(to, PeerResponse::Unavailable, cx)
             }
-            (Dated::FindDueWork, Ok(now)) => {
+            (TimedStep::FindDueWork, Ok(now)) => {
                 query(&DirectoryQuery::DueWork { now }, Consistency::Stale, AfterLog::CleanUp, cx)
             }
-            (Dated::FindDueWork, Err(_)) => self.is_cleaning = false,
+            (TimedStep::FindDueWork, Err(_)) => self.is_cleaning = false,
         }
     }
 
@@ -176,11 +179,11 @@ impl Directory {
                     return self.respond(from, PeerResponse::Refused(Refusal::BadSignature), cx);
                 }
                 // A read comes first, so that a stranger cannot make the log grow.
-                with_date(Dated::CheckAdmission(from, peer), cx);
+                with_date(TimedStep::CheckAdmission(from, peer), cx);
             }
             PeerRequest::Command(command) if self.cluster.is_some_and(|key| is_genuine(&command, person, key)) => {
                 let change = Box::new(DirectoryChange::Command(circle, person, command.value));
-                with_date(Dated::Propose(change, precondition, AfterLog::Respond(from)), cx);
+                with_date(TimedStep::Propose(change, precondition, AfterLog::Respond(from)), cx);
             }
             PeerRequest::Command(_) => {
                 self.respond(from, PeerResponse::Outcome { outcome: Err(Refusal::BadSignature), position: 0 }, cx);
@@ -194,7 +197,8 @@ impl Directory {
                 );
             }
             PeerRequest::Changes { cursor, wait } => {
-                // This replica has applied the peer's `Attach`, so it is not behind any page that the peer has seen.
+                // A stale read is enough: this replica has applied the peer's `Attach`, so it is at least as new as any
+                // page that the peer has seen.
                 let changes = DirectoryQuery::Changes { circle, person, cursor, wait };
                 query(&changes, Consistency::Stale, AfterLog::SendChanges(from, cursor), cx);
             }
@@ -207,7 +211,7 @@ impl Directory {
 
     fn respond(&mut self, to: Requester, response: PeerResponse, cx: Cx<'_, '_>) {
         if let PeerResponse::Changes(..) = response {
-            return with_date(Dated::SendChanges(to, response), cx);
+            return with_date(TimedStep::SendChanges(to, response), cx);
         }
         #[cfg(feature = "lab")]
         if let PeerResponse::Outcome { outcome: Ok(Some(reserved)), .. } = &response {
@@ -232,20 +236,21 @@ impl Directory {
                 reply.send(created.and_then(|created| Ok(created?)), cx);
             }
             AfterLog::SendChanges(to, cursor) if answer.is_err() => {
-                // Nothing has changed, or this node is cut off. Only a majority can tell the difference.
+                // The wait has timed out: either nothing has changed, or this node is partitioned. Only a majority can
+                // tell which.
                 let changes = DirectoryQuery::Changes { circle: to.circle, person: to.person, cursor, wait: false };
                 query(&changes, Consistency::Linearizable, AfterLog::Respond(to), cx);
             }
             AfterLog::Respond(to) | AfterLog::SendChanges(to, _) => {
                 self.respond(to, decode(answer).unwrap_or(PeerResponse::Unavailable), cx);
             }
-            AfterLog::Attach(to, peer) => match objection(answer) {
+            AfterLog::Attach(to, peer) => match failed_check(answer) {
                 None => propose(DirectoryChange::Attach(peer), AfterLog::Respond(to), cx),
                 Some(response) => self.respond(to, response, cx),
             },
             AfterLog::AccessPiece(to, picture, index, operation) => {
                 let job = if let CopyOperation::Read = operation { CopyJob::Read(to) } else { CopyJob::Write(to) };
-                match objection(answer) {
+                match failed_check(answer) {
                     None => self.access_copy((to.circle, picture, index), operation, job, cx),
                     Some(response) => self.respond(to, response, cx),
                 }
@@ -293,7 +298,7 @@ impl Directory {
 
     fn clean_up(&mut self, cx: Cx<'_, '_>) {
         self.is_cleaning = true;
-        with_date(Dated::FindDueWork, cx);
+        with_date(TimedStep::FindDueWork, cx);
     }
 
     fn await_key(&mut self, cx: Cx<'_, '_>) {
@@ -323,10 +328,10 @@ fn is_genuine(command: &Signed<Command>, person: PersonId, cluster: ExchangeKey)
 }
 
 fn propose(change: DirectoryChange, then: AfterLog, cx: Cx<'_, '_>) {
-    with_date(Dated::Propose(Box::new(change), None, then), cx);
+    with_date(TimedStep::Propose(Box::new(change), None, then), cx);
 }
 
-fn with_date(step: Dated, cx: Cx<'_, '_>) {
+fn with_date(step: TimedStep, cx: Cx<'_, '_>) {
     cx.call(ReadDate, step.deadline(cx.now()), |date| Signal::Date(Box::new(step), date));
 }
 
@@ -345,8 +350,8 @@ fn decode<T: DeserializeOwned>(answer: Result<Bytes, CallError>) -> Result<T, Ca
     postcard::from_bytes(&answer?).map_err(|error| CallError::Failed(why_undecodable(error)))
 }
 
-/// Returns the response for a check that has not passed.
-fn objection(answer: Result<Bytes, CallError>) -> Option<PeerResponse> {
+/// Takes the answer to a check. Returns the response for the peer if the check has failed, and `None` if it has passed.
+fn failed_check(answer: Result<Bytes, CallError>) -> Option<PeerResponse> {
     match decode::<Result<(), Refusal>>(answer) {
         Ok(checked) => checked.err().map(PeerResponse::Refused),
         Err(_) => Some(PeerResponse::Unavailable),
@@ -380,7 +385,7 @@ impl NetComponent for Directory {
         match input {
             Input::Started(_) | Input::Signal(Signal::Tick) => self.tick(cx),
             Input::Signal(Signal::Log(then, answer)) => self.log_answered(then, answer, cx),
-            Input::Signal(Signal::Date(step, date)) => self.dated(*step, date, cx),
+            Input::Signal(Signal::Date(step, date)) => self.date_arrived(*step, date, cx),
             Input::Signal(Signal::Copied(job, content)) => self.copied(job, content, cx),
             Input::Stream { id, input } => {
                 for (from, request) in self.listener.handle(id, input, cx) {

@@ -18,10 +18,10 @@ const RECORDS_MAX: usize = 250_000;
 const RECORDS_PER_PERSON_MAX: u64 = 50_000;
 /// Maximum number of remembered deletions.
 const DELETIONS_MAX: usize = 10_000;
-/// A thin link must carry a page before the node takes the peer for silent.
+/// The size of a page. A slow link must carry one before the node closes the channel as silent.
 const PAGE_BYTES: usize = 64 << 10;
 
-/// A person, or with `None` the whole circle.
+/// Who may read a record: one person, or with `None` the whole circle.
 type Reader = Option<PersonId>;
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub(super) struct Feed {
     by_reader: BTreeMap<(Reader, u64), RecordKey>,
     deadlines: BTreeSet<(u64, RecordKey)>,
     usage: BTreeMap<PersonId, Usage>,
-    /// Covers all records that were ever written.
+    /// A running checksum of all records that were ever written, for comparing replicas.
     pub(super) checksum: u32,
 }
 

@@ -11,20 +11,13 @@
 //! | file | content |
 //! |---|---|
 //! | `component` | answers peers, and cleans up |
-//! | `state` | the state machine: the cluster's key and all circles |
-//! | `circle` | members, invitations and pictures of one circle |
-//! | `loans` | the rules for grants and views; the cluster's shares |
-//! | `refusals` | keeps a grant from following a denial or a revocation that its author has not seen |
-//! | `sessions` | applies each command once |
-//! | `feed` | records in the order of their changes |
+//! | `state` | the state machine: the cluster's key and all circles; its snapshot |
+//! | `circle` | the rules of one circle: members, invitations, pictures, grants and views; applies each command once |
+//! | `feed` | a circle's records in the order of their changes, from which peers read |
 
 mod circle;
 mod component;
 mod feed;
-mod loans;
-mod refusals;
-mod sessions;
-mod snapshot;
 mod state;
 
 pub use component::{CHANNEL, Config, CopyJob, CopyOperation, CopyStore, CreateCircle, Directory, NAME, Signal};

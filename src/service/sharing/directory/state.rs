@@ -1,9 +1,11 @@
-//! The directory's state machine on the replicated log.
+//! The directory's state machine on the replicated log, and its snapshot.
 
 use super::EntryContext;
-use super::circle::Circle;
-use super::snapshot::{self, Circles, SnapshotReader};
-use crate::protocol::replicated_log::{LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork, StateMachine};
+use super::circle::{Circle, OwnerRefusals};
+use crate::base::codec::put_head;
+use crate::protocol::replicated_log::{
+    FieldPlace, LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork, StateMachine,
+};
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
 use crate::service::sharing::records::{CircleId, CopyState, Record, RequestStatus};
@@ -11,6 +13,7 @@ use crate::service::sharing::secret::{Secret, encode};
 use crate::service::sharing::wire::{Command, Conditional, FeedCursor, Introduction, InvitationTerms, PeerResponse};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const CIRCLES_MAX: usize = 64;
@@ -262,13 +265,13 @@ impl StateMachine for DirectoryState {
 
     fn snapshot(&self, out: &mut Vec<u8>) {
         let mut pieces = Pieces::default();
-        snapshot::write(self.key.as_ref(), &self.circles, &mut pieces);
+        write_snapshot(self.key.as_ref(), &self.circles, &mut pieces);
         pieces.move_to(out);
     }
 
     fn background_snapshot(&self) -> Option<SnapshotWork> {
         let (key, circles) = (self.key.clone(), self.circles.clone());
-        Some(Box::new(move |out| snapshot::write(key.as_ref(), &circles, out)))
+        Some(Box::new(move |out| write_snapshot(key.as_ref(), &circles, out)))
     }
 
     fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
@@ -294,7 +297,8 @@ impl StateMachine for DirectoryState {
         Some(false) // that release had no directory
     }
 
-    /// A peer sends its commands in order, so a refused one would hold up a revocation. The ring refuses the pictures.
+    /// No command is refused on a full disk: a peer sends its commands in order, so a refused one would block a later
+    /// revocation. The large data is in the ring, which refuses it.
     fn needs_room(&self, _: &[u8]) -> bool {
         false
     }
@@ -309,6 +313,74 @@ impl StateMachine for DirectoryState {
 
     fn undecodable(&self) -> u64 {
         self.undecodable
+    }
+}
+
+/// The first byte of a snapshot. The cluster's key and the circles by id follow, all in postcard's encoding.
+const VERSION: u8 = 1;
+/// The first byte if each circle is followed by its [`OwnerRefusals`]. There are none below cluster level 4.
+const VERSION_WITH_REFUSALS: u8 = 2;
+
+/// A snapshot shares the circles. Only a circle that changes meanwhile is copied.
+type Circles = BTreeMap<CircleId, Arc<Circle>>;
+
+fn write_snapshot(key: Option<&Secret>, circles: &Circles, out: &mut Pieces) {
+    let has_refusals: bool = circles.values().any(|circle| !circle.refusals.is_empty());
+    let version: u8 = if has_refusals { VERSION_WITH_REFUSALS } else { VERSION };
+    out.put(|out| put_head(out, &(version, key, circles.len())));
+    for (id, circle) in circles {
+        out.put(|out| put_head(out, id));
+        circle.write(out);
+        if has_refusals {
+            OwnerRefusals::write(circle, |it| &it.refusals, out);
+        }
+    }
+}
+
+/// Reads a snapshot while it arrives.
+#[derive(Default)]
+struct SnapshotReader {
+    /// The key, and the number of circles.
+    head: Option<(Option<Secret>, usize)>,
+    has_refusals: bool,
+    done: Vec<(CircleId, Arc<Circle>)>,
+    open: (CircleId, Circle),
+    place: FieldPlace,
+}
+
+impl SnapshotReader {
+    /// See [`MachineReader::read`](crate::protocol::replicated_log::MachineReader::read).
+    fn read(&mut self, bytes: &[u8], is_end: bool) -> Result<usize, String> {
+        let mut rest = bytes;
+        if self.head.is_none() {
+            match bytes {
+                [] if !is_end => {}
+                [VERSION | VERSION_WITH_REFUSALS, ..] => {}
+                [] | [0, ..] => return Err("the snapshot of the sharing directory has no version".into()),
+                _ => return Err("the sharing directory was written by a newer version: start that version".into()),
+            }
+            let mut head = (VERSION, None, 0);
+            if self.place.read(&mut rest, is_end, |fields| fields.value(&mut head))? {
+                (self.head, self.has_refusals) = (Some((head.1, head.2)), head.0 == VERSION_WITH_REFUSALS);
+            }
+        }
+        while self.head.as_ref().is_some_and(|(_, circles)| self.done.len() < *circles) {
+            let (id, circle) = &mut self.open;
+            let is_whole = self.place.read(&mut rest, is_end, |fields| {
+                fields.value(id)?;
+                circle.read(fields)?;
+                if self.has_refusals { circle.refusals.read(fields) } else { Ok(()) }
+            })?;
+            if !is_whole {
+                break;
+            }
+            self.done.push((*id, Arc::new(std::mem::take(circle))));
+        }
+        Ok(bytes.len() - rest.len())
+    }
+
+    fn finish(self) -> (Option<Secret>, Circles) {
+        (self.head.and_then(|(key, _)| key), self.done.into_iter().collect())
     }
 }
 

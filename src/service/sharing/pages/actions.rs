@@ -1,12 +1,14 @@
 //! The changes that forms ask for.
 
 use super::backend::PeerBackend;
-use super::parts::{name, now, title};
+use super::markup::{name, now, title};
 use super::terms::ChosenTerms;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::peer::{Catalog, GrantCondition, OwnerDecisions, PeerOperation};
 use crate::web::pages::Fields;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// An action that has waited this long fails at once without a cluster. Otherwise the timeouts of a queue would add up.
@@ -20,7 +22,7 @@ const FIELDS: [&str; 9] =
 /// One change of the directory.
 pub(super) struct FormAction {
     operation: PeerOperation,
-    /// So a form that is repeated or late changes nothing.
+    /// The decisions that the form has shown. The action depends on them, so a repeated or late form changes nothing.
     shown: Shown,
     terms: ChosenTerms,
 }
@@ -122,8 +124,8 @@ impl FormAction {
         }
     }
 
-    /// Lets a grant, a change or a revocation hold only while the owner decides nothing beyond what its form has shown.
-    /// `catalog` is that of the form's arrival.
+    /// Makes a grant, a change or a revocation conditional: it fails if the owner has decided anything beyond what its
+    /// form has shown. `catalog` is the state at the form's arrival.
     pub(super) fn guard(&mut self, catalog: &Catalog) {
         let seen = |picture, viewer| self.shown.or(OwnerDecisions::of(catalog, picture, viewer));
         match &mut self.operation {
@@ -182,5 +184,28 @@ impl FormAction {
             _ => ("Changing", "changed", "the circle".into()),
         };
         (format!("{attempt} {object}"), format!("You {done} {object}."))
+    }
+}
+
+/// Keeps the decisions of one form open while it lives.
+pub(super) type FormTicket = Arc<()>;
+
+/// The decisions of one kind that wait in the page's queue.
+///
+/// The owner may send a grant right after a revocation, or the reverse. The later form cannot have shown the outcome of
+/// the earlier one, so its guard must not take that outcome for a conflicting decision.
+#[derive(Default)]
+pub(super) struct OpenDecisions(BTreeMap<(PictureId, PersonId), Weak<()>>);
+
+impl OpenDecisions {
+    /// Adds the decisions of a form, and forgets those of the forms that have ended.
+    pub(super) fn add(&mut self, decided: impl Iterator<Item = (PictureId, PersonId)>, ticket: &FormTicket) {
+        self.0.retain(|_, ticket| ticket.strong_count() > 0);
+        self.0.extend(decided.map(|loan| (loan, Arc::downgrade(ticket))));
+    }
+
+    /// Returns whether a decision was open at the last call of [`Self::add`].
+    pub(super) fn had(&self, loan: (PictureId, PersonId)) -> bool {
+        self.0.contains_key(&loan)
     }
 }

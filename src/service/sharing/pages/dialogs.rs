@@ -1,7 +1,7 @@
 //! The questions before an action, and the stages of a look. Without scripts, each dialog is a page of its own.
 
 use super::looks::{LookStage, why_ended};
-use super::parts::{hidden, name, node_warning, now, seal, title, viewer_fields, views, views_input, when};
+use super::markup::{hidden, name, node_warning, now, seal, title, viewer_fields, views, views_input, when};
 use super::terms;
 use crate::base::words::counted;
 use crate::service::sharing::identity::{PersonId, PictureId};

@@ -1,6 +1,7 @@
 //! The way from the button *Look now* to the picture.
 //!
-//! The question that states the price contains a random *pass*. Each pass goes through these stages once:
+//! The dialog that says what a look will cost contains a random one-time token, the *pass*. Each pass goes through
+//! these stages once:
 //!
 //! ```text
 //! with the script:  Offered --POST--> Waiting --> Sealed --POST: received--> Waiting --count--> Ready --POST: key--> Shown
@@ -15,7 +16,7 @@
 
 use super::backend::PeerBackend;
 use super::images;
-use super::parts::{name, sentence};
+use super::markup::{name, sentence};
 use super::worker::{TaskQueue, lock};
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::PictureId;
@@ -181,7 +182,7 @@ impl Looks {
     }
 
     /// Drops the files that no browser will fetch.
-    pub(super) fn tidy(&self, catalog: &Catalog) {
+    pub(super) fn drop_unwanted_files(&self, catalog: &Catalog) {
         let table = &mut *lock(&self.table);
         for (newer, pass) in table.0.iter_mut().rev().filter(|pass| pass.file.is_some()).enumerate() {
             let is_unwanted = newer >= FILES_MAX || pass.asked_at.elapsed() > FILE_SILENCE_MAX;

@@ -7,24 +7,21 @@
 //! |---|---|
 //! | `backend` `worker` | the interface to the peer; threads with a bounded queue |
 //! | `routes` | the addresses, and the cached view |
-//! | `actions` `open_decisions` `upload` `notices` | changes from forms; those that still wait; files from forms; their outcomes |
+//! | `actions` `upload` `notices` | changes from forms; files from forms; their outcomes |
 //! | `looks` | the only place that spends a view |
 //! | `previews` `images` | thumbnails and safety codes; conversions for the browser |
-//! | `view` `sections` `history` `folder` `dialogs` | the markup |
+//! | `view` `sections` `dialogs` | the markup: the whole page; its lists; its questions |
 //! | `terms` | the fields for saving and for the end of a grant |
-//! | `paging` `parts` | search and pages of long lists; small pieces of markup |
+//! | `paging` `markup` | search and pages of long lists; small pieces of markup |
 
 mod actions;
 mod backend;
 mod dialogs;
-mod folder;
-mod history;
 mod images;
 mod looks;
+mod markup;
 mod notices;
-mod open_decisions;
 mod paging;
-mod parts;
 mod previews;
 mod routes;
 mod sections;

@@ -1,6 +1,6 @@
 //! The outcomes of background work. A success disappears by itself; a failure stays until the user dismisses it.
 
-use super::parts::{sentence, when};
+use super::markup::{sentence, when};
 use crate::base::words::counted;
 use crate::service::sharing::error::SharingError;
 use crate::web::pages::{Html, html};

@@ -3,7 +3,7 @@
 //! The peer keeps the search texts, and all tabs share them. A search in an address would write titles into the browser's
 //! history.
 
-use super::parts::{hidden, when};
+use super::markup::{hidden, when};
 use crate::base::words::number;
 use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::peer::Catalog;

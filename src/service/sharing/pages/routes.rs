@@ -1,13 +1,12 @@
 //! The addresses of the page.
 
-use super::actions::FormAction;
+use super::actions::{FormAction, FormTicket, OpenDecisions};
 use super::backend::PeerBackend;
 use super::dialogs::{self, LookDialog};
 use super::looks::{Confirmation, LookStage, Looks};
+use super::markup::{name, now, sentence};
 use super::notices::Notices;
-use super::open_decisions::{FormTicket, OpenDecisions};
 use super::paging::Paging;
-use super::parts::{name, now, sentence};
 use super::previews::Previews;
 use super::sections::Sections;
 use super::upload;
@@ -50,7 +49,7 @@ pub(crate) struct PicturesPage {
     previews: Previews,
     paging: Mutex<Paging>,
     notices: Arc<Mutex<Notices>>,
-    /// The grants and changes in `changes`, and the revocations and denials.
+    /// The decisions that wait in `changes`: first the grants and changes, then the revocations and denials.
     open: Mutex<(OpenDecisions, OpenDecisions)>,
     /// One thread, so that changes keep the order of the clicks.
     changes: TaskQueue,
@@ -81,7 +80,7 @@ impl PicturesPage {
 
     fn state(&self) -> Result<(Arc<Catalog>, PeerStatus), SharingError> {
         let (catalog, status) = (self.peer.catalog()?, self.peer.status()?);
-        self.looks.tidy(&catalog);
+        self.looks.drop_unwanted_files(&catalog);
         Ok((catalog, status))
     }
 
@@ -152,7 +151,7 @@ impl PicturesPage {
         };
         let follows_opposite: Vec<bool> = actions.iter().map(follows_opposite).collect();
         drop(open);
-        // Only now, so that the catalog has each decision that is no longer open.
+        // Read the catalog only now, so that it has the outcome of each decision that has left the queue.
         let Ok(seen) = self.peer.catalog() else {
             return PageReply::text(503, "The peer does not answer. Nothing was done. Try again.");
         };
@@ -190,7 +189,7 @@ impl PicturesPage {
 
     fn get(&self, verb: &str, query: &Fields) -> Result<Option<PageReply>, SharingError> {
         let pass = query.get("pass").unwrap_or_default();
-        // The buttons for the previous and the next picture stand in the form of the present picture.
+        // The buttons for the previous and the next picture stand in the form of the current picture.
         let picture = query.get("go").or(query.get("picture")).and_then(PictureId::parse);
         let (catalog, status) = self.state()?;
         Ok(match verb {

@@ -1,9 +1,9 @@
 //! The lists of the page. Each row has an id, so a live change never gives a control to another picture.
 
-use super::paging::{self, PagedList, Paging, RowKey};
-use super::parts::{
+use super::markup::{
     ago, button, hidden, name, node_warning, seal, span, title, viewer_fields, views, views_input, when,
 };
+use super::paging::{self, PagedList, Paging, RowKey};
 use super::previews::Previews;
 use super::terms;
 use crate::base::words::{counted, size};

@@ -1,6 +1,6 @@
 //! The fields for saving and for the end of a grant: their markup, and their meaning.
 
-use super::parts::{hidden, span, when};
+use super::markup::{hidden, span, when};
 use crate::service::sharing::peer::{GrantInfo, GrantOptions};
 use crate::web::pages::{Fields, Html, html};
 use std::time::Duration;

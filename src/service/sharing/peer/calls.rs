@@ -34,14 +34,17 @@ pub enum LookMode {
     Cover,
 }
 
-/// A look for a caller who must first carry the picture to its screen. That delivery can fail.
+/// A look for a caller that still has to deliver the picture, for example to a browser. That delivery can fail, so the
+/// [`Handover`] says when the view counts.
 pub struct StagedLook(pub Look, pub Handover);
 
+/// How far a [`StagedLook`] goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Handover {
     /// Counts nothing. The caller prepares the delivery, but must not display the picture.
     Peek,
-    /// Counts the view, and keeps it. The caller may display the picture only after [`TakeView`].
+    /// Counts the view, but the peer keeps it in case the delivery fails. The caller may display the picture only after
+    /// [`TakeView`].
     Hold,
     /// Counts the view, and gives it to the caller.
     Final,
@@ -58,7 +61,7 @@ pub struct AwaitChange(pub u64);
 
 pub struct ReadCatalog;
 
-/// Returns the start of a grant that begins now, with what the mirror shows.
+/// Returns a [`GrantStart`] for the current time and the current mirror.
 pub struct ReadGrantStart(pub PictureId, pub PersonId);
 
 pub struct ReadPeerStatus;
@@ -102,12 +105,14 @@ pub struct GrantOptions {
     start: Option<GrantStart>,
 }
 
-/// The beginning of a grant that needs several calls. No denial or revocation after it is undone.
+/// The moment at which the owner asked for a grant. The grant takes several calls, and must not undo a denial or a
+/// revocation that is made meanwhile.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GrantStart {
-    /// By the peer's clock. It orders the grant with the refusals on this device.
+    /// The time by the peer's clock, which orders the grant with denials and revocations on this device.
     pub at: Time,
-    /// The decisions after the first refresh. They order the grant with the refusals on other devices.
+    /// The decisions in the mirror after the first refresh, which order the grant with denials and revocations on other
+    /// devices.
     pub seen: OwnerDecisions,
     /// The place of these decisions in the directory's changes, for the directory's own check.
     pub cursor: FeedCursor,
@@ -124,7 +129,7 @@ impl GrantStart {
     }
 }
 
-/// What must hold when a grant is computed. Its version then protects it on the way to the log.
+/// What must hold when the peer signs a grant. From then on, the grant's version protects it on its way to the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GrantCondition {
     RequestWaits,

@@ -5,26 +5,23 @@ use super::calls::{
     ReadGrantStart, ReadPeerStatus, StagedLook, TakeView,
 };
 use super::catalog::{Catalog, FolderStatus, PeerStatus};
-use super::cluster::{ClusterConnection, Topic};
-use super::connection::Dialer;
+use super::connection::{ClusterConnection, Dialer, Topic};
 use super::files::{self, DiskOutput, DiskSequences, FileKind, MIRROR};
 use super::guards::{Guard, OwnRefusals};
-use super::mirror::Mirror;
+use super::mirror::{Mirror, Resync};
 use super::outbox::{CommandEnd, CommandOutbox};
 use super::profile::Config;
 use super::publishing::Publications;
-use super::rereading::Rereading;
-use super::steps::{AfterCommand, AfterDisk, PeerComponent, PeerResources, Signal};
+use super::resources::{AfterCommand, AfterDisk, PeerComponent, PeerResources, Signal};
 use super::transfers::Transfers;
 use super::viewing::{ViewInput, Viewings};
 use crate::base::error::{Effect, Fault};
 use crate::base::time::Time;
 use crate::component::{Answers, Call, Context, DiskOp, Input, Inspection, Manifest, NetComponent, Reply};
-use crate::service::sharing::channel::PROTOCOL;
+use crate::service::sharing::channel::{Listener, PROTOCOL, Requester};
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::PictureId;
 use crate::service::sharing::invitation::{Invitation, InvitationDraft};
-use crate::service::sharing::listener::{Listener, Requester};
 use crate::service::sharing::records::{CopyState, Loan, Record};
 use crate::service::sharing::wire::{Action, ChangePage, Conditional, PeerRequest, PeerResponse, Precondition};
 use std::io;
@@ -37,7 +34,8 @@ pub const NAME: &str = "sharing_peer";
 const TICK: Duration = Duration::from_millis(200);
 /// The shortest time between two saves of the mirror.
 const SAVE_PAUSE: Duration = Duration::from_secs(2);
-/// An outcome waits so much longer for the mirror while a page of a rereading may be on a thin link.
+/// How much longer an outcome waits for the mirror during a resync, because one of its pages may be crossing a slow
+/// link.
 const PAGE_TIME: Duration = Duration::from_secs(20);
 const CHANNELS_MAX: usize = 64;
 const WAITING_CALLS_MAX: usize = 1024;
@@ -49,14 +47,14 @@ pub struct SharingPeer {
     publications: Publications,
     transfers: Transfers,
     viewings: Viewings,
-    rereading: Rereading,
+    resync: Resync,
     awaited_transfers: Vec<(PictureId, Reply<AwaitTransfer>)>,
     awaited_changes: Vec<(u64, Reply<AwaitChange>)>,
     refusals: OwnRefusals,
-    /// Whether the mirror has all changes from before the present connection.
+    /// Whether the mirror has all changes from before the current connection.
     has_caught_up: bool,
     is_loaded: bool,
-    /// The version of the saved mirror, and the earliest time of the next save. No time while a save runs.
+    /// The version of the saved mirror, and the earliest time of the next save; `None` while a save runs.
     saved: (u64, Option<Time>),
 }
 
@@ -83,7 +81,7 @@ impl SharingPeer {
             publications: Publications::default(),
             transfers: Transfers::default(),
             viewings: Viewings::default(),
-            rereading: Rereading::default(),
+            resync: Resync::default(),
             awaited_transfers: Vec::new(),
             awaited_changes: Vec::new(),
             refusals: OwnRefusals::default(),
@@ -142,7 +140,8 @@ impl SharingPeer {
             }
             AfterDisk::MirrorLoaded => {
                 for id in peer.mirror.load(&result.unwrap_or_default().bytes) {
-                    // The saved copy names a picture without a record only in the loans that its withdrawal ended.
+                    // If the saved mirror names a picture that has no record, it does so in a loan that the withdrawal
+                    // has ended. So the picture counts as withdrawn.
                     self.transfers.changed(id, true, peer);
                 }
                 self.is_loaded = true;
@@ -183,7 +182,7 @@ impl SharingPeer {
                 // The first page comes at once, even if it is empty: it confirms the mirror.
                 (Topic::Hello, PeerResponse::Welcome(session)) => {
                     self.has_caught_up = false;
-                    self.rereading.connected(session, &mut self.resources.mirror);
+                    self.resync.connected(session, &mut self.resources.mirror);
                     self.ask_for_changes(false, cx);
                 }
                 (Topic::Changes, PeerResponse::Changes(page, now)) => {
@@ -192,10 +191,10 @@ impl SharingPeer {
                     self.ask_for_changes(true, cx);
                 }
                 (Topic::Command, PeerResponse::Outcome { outcome, position }) => {
-                    let delay: Duration = if self.rereading.is_running() { PAGE_TIME } else { Duration::ZERO };
+                    let delay: Duration = if self.resync.is_running() { PAGE_TIME } else { Duration::ZERO };
                     self.resources.outbox.answer(outcome, position, cx.now() + delay);
                 }
-                // An empty mirror deletes all files.
+                // This person was removed. Emptying the mirror makes the peer delete all borrowed files.
                 (_, PeerResponse::Refused(Refusal::Removed)) => {
                     let as_of = self.resources.mirror.as_of.unwrap_or(0);
                     self.mirror_page(ChangePage { restart: true, ..ChangePage::default() }, as_of);
@@ -208,8 +207,9 @@ impl SharingPeer {
     fn ask_for_changes(&mut self, wait: bool, cx: Cx<'_, '_>) {
         let PeerResources { mirror, outbox, .. } = &mut self.resources;
         let is_awaited: bool = outbox.awaits_position_after(mirror.position());
-        // The first page of a connection is the short way, because commands wait for it.
-        let cursor = if wait { self.rereading.next_cursor(mirror, is_awaited, cx.now()) } else { mirror.next_cursor() };
+        // Commands wait for the first page of a connection, so that page only continues the mirror, and starts no
+        // resync.
+        let cursor = if wait { self.resync.next_cursor(mirror, is_awaited, cx.now()) } else { mirror.next_cursor() };
         self.resources.cluster.send(Topic::Changes, &PeerRequest::Changes { cursor, wait }, cx);
     }
 
@@ -346,7 +346,8 @@ impl NetComponent for SharingPeer {
         let wanted = self.viewings.pictures().chain(self.awaited_transfers.iter().map(|(id, _)| *id));
         self.transfers.start_tasks(wanted.collect(), peer, cx);
         let cluster_key = peer.config.profile.invitation.cluster;
-        // Another device may have decided while this one had no connection.
+        // Hold guarded commands until the mirror has caught up: the owner may have decided otherwise on another device
+        // while this one was offline.
         let is_checked = self.has_caught_up || peer.outbox.open().all(|(_, then)| then.guard().is_none());
         if let Some(session) =
             peer.cluster.session.filter(|_| peer.mirror.is_confirmed && peer.cluster.can_send(Topic::Command))
@@ -407,7 +408,8 @@ impl Answers<PeerOperation> for SharingPeer {
             return reply.send(Err(guard.error()), cx);
         }
         self.refusals.note(operation, cx.now());
-        // A grant ahead in the outbox is older than this revocation, although its version will be later.
+        // Drop the guard if a grant for the same loan is ahead in the outbox. That grant will raise the version, but
+        // the owner asked for this revocation after it.
         let is_granted = |action: Option<&Action>| {
             matches!(action, Some(Action::Grant { grant, .. })
                 if operation.refused() == Some((grant.value.terms.picture, grant.value.terms.viewer)))

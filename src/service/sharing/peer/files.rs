@@ -22,8 +22,7 @@ pub(super) enum FileKind {
 }
 
 impl FileKind {
-    pub(super) const ALL: [FileKind; 4] =
-        [FileKind::Own, FileKind::Borrowed, FileKind::BorrowedCover, FileKind::Partial];
+    const ALL: [FileKind; 4] = [FileKind::Own, FileKind::Borrowed, FileKind::BorrowedCover, FileKind::Partial];
 
     pub(super) fn folder(self) -> &'static str {
         if self == FileKind::Own { "own" } else { "borrowed" }

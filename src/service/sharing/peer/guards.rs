@@ -4,7 +4,8 @@
 //! carries a [`Precondition`], which the directory checks in the order of the log.
 //!
 //! The peer also checks these commands until they are answered. A cluster below level 4 ignores preconditions, and only
-//! the peer knows of a refusal that was given here after the grant, but has not reached the log before it.
+//! the peer knows of a denial or revocation that the owner made here after the grant, and that has not reached the log
+//! yet.
 
 use super::calls::{GrantStart, OwnerDecisions, PeerOperation};
 use super::mirror::Mirror;
@@ -66,7 +67,7 @@ impl Guard {
 #[derive(Default)]
 pub(super) struct OwnRefusals {
     times: BTreeMap<(PictureId, PersonId), Time>,
-    /// Stands for all times that have found no room.
+    /// When `times` was last cleared because it was full. It stands in for every missing entry.
     forgotten_at: Time,
 }
 

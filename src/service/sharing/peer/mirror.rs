@@ -1,16 +1,18 @@
 //! The peer's copy of the records that its person may see. Names and titles stay encrypted, also in the saved copy.
 
 use super::catalog::{Catalog, GrantInfo, KeyTrust, PersonInfo, PictureInfo, RequestInfo};
-use super::pinned_keys::PinnedKeys;
+use crate::base::time::Time;
 use crate::service::sharing::error::Refusal;
-use crate::service::sharing::identity::{Identity, PersonId, PersonKeys, PictureId};
+use crate::service::sharing::identity::{Identity, PersonId, PersonKeys, PictureId, Signature, Signed};
 use crate::service::sharing::invitation::{checked, with_checksum};
 use crate::service::sharing::records::{Label, Loan, Person, Picture, Record, RecordKey, Records, ViewRequest};
-use crate::service::sharing::secret::encode;
-use crate::service::sharing::titles::{TitleKeys, printable};
+use crate::service::sharing::secret::{Entropy, encode};
+use crate::service::sharing::titles::{CircleText, TitleKeys, printable};
 use crate::service::sharing::wire::{ChangePage, FeedCursor};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 const UNREADABLE: &str = "(unreadable)";
 
@@ -81,11 +83,11 @@ impl Mirror {
     }
 
     /// Returns whether pages wait for their last one.
-    pub(super) fn is_reading(&self) -> bool {
+    fn is_reading(&self) -> bool {
         self.incoming.is_some()
     }
 
-    pub(super) fn drop_pages(&mut self) {
+    fn drop_pages(&mut self) {
         self.incoming = None;
     }
 
@@ -155,7 +157,7 @@ impl Mirror {
         self.records.people().for_each(|person| self.pins.learn(person, &self.titles));
     }
 
-    /// Older programs ignore the pins at the end.
+    /// Encodes the mirror for the disk. The pins come last, where older programs ignore them.
     pub(super) fn save(&self) -> Vec<u8> {
         with_checksum(encode(&(self.me(), self.cursor, self.as_of, &self.records, &self.pins)))
     }
@@ -230,10 +232,117 @@ fn picture_in(key: &RecordKey) -> Option<PictureId> {
     if let RecordKey::Picture(id) | RecordKey::Loan(id, _) = key { Some(*id) } else { None }
 }
 
+/// A longer name and its signature would exceed the directory's limit for a text.
+const NAME_BYTES_MAX: usize = 380;
+
+/// Encrypts the name of a new person, with the signature of the person's keys.
+pub(super) fn signed_name(name: &str, person: &Identity, titles: &TitleKeys, entropy: &mut Entropy) -> CircleText {
+    let (keys, name) = (person.public_keys(), &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
+    titles.encrypt(&(name, Some(person.sign(keys).signature())), &keys, entropy)
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Pin {
+    keys: PersonKeys,
+    is_signed: bool,
+}
+
+/// The keys that this peer trusts. The directory cannot be trusted with that: a node that has seen any invitation knows
+/// the title key, and could forge a person's record.
+///
+/// So a person's encrypted name is followed by the person's signature of the keys. Older programs neither write nor
+/// read that signature, so their keys are trusted on first use.
+#[derive(Default, Serialize, Deserialize)]
+struct PinnedKeys(BTreeMap<PersonId, Pin>);
+
+impl PinnedKeys {
+    /// Pins the keys in a record if they are signed, or if they are the first keys of this person.
+    fn learn(&mut self, Person { keys, name, .. }: &Person, titles: &TitleKeys) {
+        let known = self.0.get(&keys.id);
+        if known.is_some_and(|pin| pin.is_signed) {
+            return;
+        }
+        // The padding after an unsigned name reads as `None`, or is missing.
+        let signature = titles.decrypt::<(String, Option<Signature>)>(name, keys).and_then(|(_, signature)| signature);
+        let is_trusted = match signature {
+            Some(signature) => Signed::new(*keys, signature).is_from(keys.id),
+            None => known.is_none() && titles.decrypt::<String>(name, keys).is_some(),
+        };
+        if is_trusted {
+            self.0.insert(keys.id, Pin { keys: *keys, is_signed: signature.is_some() });
+        }
+    }
+
+    /// Returns the keys to use for a person whose record names `listed`.
+    fn get(&self, listed: PersonKeys) -> (PersonKeys, KeyTrust) {
+        match self.0.get(&listed.id) {
+            Some(&Pin { keys, is_signed: true }) => (keys, KeyTrust::Signed),
+            Some(pin) if pin.keys == listed => (listed, KeyTrust::Pinned),
+            // Either the pin or the record is false.
+            _ => (listed, KeyTrust::Unconfirmed),
+        }
+    }
+}
+
+/// A larger mirror is not read again, and trusts its position. This many records have a few megabytes.
+const RESYNC_RECORDS_MAX: usize = 10_000;
+/// The pause after a slow or interrupted resync in one session, so that a slow link carries other work too.
+const RESYNC_PAUSE: Duration = Duration::from_secs(600);
+const QUICK_RESYNC: Duration = Duration::from_secs(5);
+
+/// Reads all records again after each connection, in the background.
+///
+/// While this peer was offline, the directory may have been restored from an older copy, and then have passed the
+/// mirror's position with other changes. The cursor alone does not show that.
+#[derive(Default)]
+pub(super) struct Resync {
+    session: Option<u64>,
+    is_wanted: bool,
+    /// When the running resync began.
+    begun: Option<Time>,
+    not_before: Time,
+}
+
+impl Resync {
+    pub(super) fn is_running(&self) -> bool {
+        self.begun.is_some()
+    }
+
+    pub(super) fn connected(&mut self, session: u64, mirror: &mut Mirror) {
+        if self.begun.take().is_some() {
+            mirror.drop_pages();
+        }
+        if self.session.replace(session) != Some(session) {
+            self.not_before = Time::ZERO;
+        }
+        self.is_wanted = (1..=RESYNC_RECORDS_MAX).contains(&mirror.records().0.len());
+    }
+
+    /// Returns the cursor for the next page. A resync is abandoned if an outcome waits for the mirror.
+    pub(super) fn next_cursor(&mut self, mirror: &mut Mirror, is_awaited: bool, now: Time) -> FeedCursor {
+        match self.begun {
+            Some(begun) if !mirror.is_reading() => {
+                self.begun = None;
+                self.not_before = if now.since(begun) < QUICK_RESYNC { now } else { self.not_before };
+            }
+            Some(_) if is_awaited => {
+                (self.begun, self.is_wanted, self.not_before) = (None, true, now + QUICK_RESYNC);
+                mirror.drop_pages();
+            }
+            None if self.is_wanted && now >= self.not_before && !mirror.is_reading() && !is_awaited => {
+                (self.begun, self.is_wanted, self.not_before) = (Some(now), false, now + RESYNC_PAUSE);
+                // The directory starts again for a cursor that is ahead.
+                return FeedCursor { position: u64::MAX, ..mirror.next_cursor() };
+            }
+            _ => {}
+        }
+        mirror.next_cursor()
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::pinned_keys::signed_name;
-    use super::*;
+    use super::{signed_name, *};
     use crate::service::sharing::secret::{Entropy, Secret};
     use crate::service::sharing::titles::CircleText;
 

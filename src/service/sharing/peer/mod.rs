@@ -8,29 +8,25 @@
 //! |---|---|
 //! | `component` | passes inputs to the parts below |
 //! | `profile` `calls` `catalog` | settings, operations and lists |
-//! | `connection` `cluster` `outbox` | one channel; the channel to the cluster; the commands that wait for it |
+//! | `connection` `outbox` | channels to the cluster and to other peers; the commands that wait for the cluster |
 //! | `guards` | keeps a command that waits from undoing a later decision |
-//! | `mirror` `pinned_keys` | the local copy of the directory's records; the keys that this peer trusts |
+//! | `mirror` | the local copy of the directory's records, and the keys that this peer trusts |
 //! | `files` | names of files, and sequences of disk operations |
-//! | `transfers` `download` | makes the disk match the mirror |
+//! | `transfers` | makes the disk match the mirror: downloads, uploads and deletions |
 //! | `publishing` `viewing` | a picture's way into the directory, and onto the screen |
-//! | `steps` | connects each result with the part that waits for it |
+//! | `resources` | what the parts share, and which part waits for each result |
 
 mod calls;
 mod catalog;
-mod cluster;
 mod component;
 mod connection;
-mod download;
 mod files;
 mod guards;
 mod mirror;
 mod outbox;
-mod pinned_keys;
 mod profile;
 mod publishing;
-mod rereading;
-mod steps;
+mod resources;
 mod transfers;
 mod viewing;
 

@@ -63,18 +63,19 @@ impl<T> CommandOutbox<T> {
         self.sent.iter().map(|(sent, _)| sent).chain(&self.queued).map(|it| (it.action.as_ref(), &it.then))
     }
 
-    /// Withdraws the commands for which `objection` returns an error and a substitute that changes nothing.
+    /// Withdraws the commands for which `conflict` returns an error and a substitute that changes nothing.
     ///
-    /// The command in flight may have been applied. So the substitute is repeated under its number: the directory then
-    /// answers with the outcome of the command, or will never apply it.
-    pub(super) fn withdraw(&mut self, objection: impl Fn(&T) -> Option<(SharingError, Action)>) {
+    /// The command in flight may already be applied, so it cannot just be dropped. The substitute is sent under its
+    /// number: the directory then either answers with the outcome of the original, or applies the substitute and never
+    /// the original.
+    pub(super) fn withdraw(&mut self, conflict: impl Fn(&T) -> Option<(SharingError, Action)>) {
         if let Some((sent, _)) = &mut self.sent
-            && let Some((_, substitute)) = objection(&sent.then)
+            && let Some((_, substitute)) = conflict(&sent.then)
         {
             sent.action = Some(substitute);
         }
         while let Some((at, (error, _))) =
-            self.queued.iter().enumerate().find_map(|(at, it)| Some((at, objection(&it.then)?)))
+            self.queued.iter().enumerate().find_map(|(at, it)| Some((at, conflict(&it.then)?)))
             && let Some(queued) = self.queued.remove(at)
         {
             self.fail(queued.then, error);

@@ -1,6 +1,6 @@
 //! The keys and the settings of a peer.
 
-use super::pinned_keys::signed_name;
+use super::mirror::signed_name;
 use crate::service::sharing::identity::Identity;
 use crate::service::sharing::invitation::{Invitation, Invited};
 use crate::service::sharing::records::DeviceId;
@@ -53,7 +53,8 @@ impl Profile {
     }
 }
 
-/// Functions on image files, with errors for people. Services do not import each other, so the node supplies them.
+/// Functions on image files, with errors for people. [`api`](crate::service::sharing::api) supplies the real decoders,
+/// and the simulator cheap ones.
 pub trait PictureCodec: Sync {
     /// Checks the format and the declared size, without decoding the pixels.
     fn check_header(&self, picture: &[u8]) -> Result<(), String>;

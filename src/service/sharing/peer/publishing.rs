@@ -3,7 +3,7 @@
 use super::calls::Publish;
 use super::files::FileKind;
 use super::profile::PictureCodec;
-use super::steps::{AfterCommand, AfterDisk, PeerComponent, PeerResources, Signal, or_panicked};
+use super::resources::{AfterCommand, AfterDisk, PeerComponent, PeerResources, Signal, or_panicked};
 use crate::component::{Context, DiskOp, Reply};
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::PictureId;

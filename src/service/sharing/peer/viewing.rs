@@ -6,15 +6,15 @@
 //!    '------------'--------------------------------------'
 //! ```
 //!
-//! Only `Opening` costs a view. If the caller has given up by then, the picture stays in memory for the next look.
-//! So does a view that its caller holds, but never takes. A peek ends after `Decrypting`.
+//! Only `Opening` costs a view. If the caller has given up by then, the picture stays in memory for the next look. So
+//! does a view that was counted with [`Handover::Hold`], but never taken. A peek ends after `Decrypting`.
 
 use super::calls::{Handover, Look, LookMode, OpenPicture, StagedLook, TakeView};
 use super::files::{self, DiskOutput, FileKind};
 use super::mirror::Mirror;
 use super::outbox::CommandEnd;
 use super::profile::PictureCodec;
-use super::steps::{AfterCommand, AfterDisk, PeerComponent, PeerResources, Signal, or_panicked};
+use super::resources::{AfterCommand, AfterDisk, PeerComponent, PeerResources, Signal, or_panicked};
 use super::transfers::Transfers;
 use crate::component::{Context, Reply};
 use crate::service::sharing::error::{Refusal, SharingError, require};

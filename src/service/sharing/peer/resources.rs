@@ -2,18 +2,17 @@
 //! waits for its result.
 
 use super::calls::{Invite, PeerOperation};
-use super::cluster::ClusterConnection;
-use super::connection::Dialer;
+use super::connection::{ClusterConnection, Dialer};
 use super::files::DiskSequences;
 use super::guards::Guard;
 use super::mirror::Mirror;
 use super::outbox::CommandOutbox;
 use super::profile::Config;
 use crate::component::{NetComponent, Reply};
+use crate::service::sharing::channel::Requester;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::PictureId;
 use crate::service::sharing::invitation::InvitationDraft;
-use crate::service::sharing::listener::Requester;
 use crate::service::sharing::records::BodyInfo;
 
 /// The resources that all parts use.
