@@ -3,6 +3,7 @@
 use super::markup::{hidden, span, when};
 use crate::service::sharing::peer::{GrantInfo, GrantOptions};
 use crate::web::pages::{Fields, Html, html};
+use jiff::civil::{Date, date};
 use std::time::Duration;
 
 const DAY: i64 = 86_400;
@@ -42,7 +43,9 @@ impl ChosenTerms {
         let until = match (form.get("last_day").filter(|day| !day.is_empty()), switch("no_end")?) {
             (Some(day), _) => {
                 let minutes: i16 = form.get("minutes_behind_utc").unwrap_or("0").parse().ok()?;
-                Some(Some(((days_since_1970(day)? + 1) * DAY + i64::from(minutes) * 60).max(0) as u64))
+                // `Date::from_str` would also take a time of day, and drop it: the grant would last longer than asked.
+                let start = Date::strptime("%Y-%m-%d", day).ok()?.duration_since(date(1970, 1, 1)).as_secs();
+                Some(Some((start + DAY + i64::from(minutes) * 60).max(0) as u64))
             }
             (None, no_end) => (no_end == Some(true)).then_some(None),
         };
@@ -60,17 +63,6 @@ impl ChosenTerms {
     }
 }
 
-/// Reads a date such as `2031-02-28`.
-fn days_since_1970(date: &str) -> Option<i64> {
-    let numbers: Vec<u16> = date.split('-').map(|part| part.parse().ok()).collect::<Option<_>>()?;
-    let [year, month @ 1..=12, day @ 1..=31] = numbers[..] else { return None };
-    let leap_days = |year: i64| year / 4 - year / 100 + year / 400;
-    let (year, month, day) = (i64::from(year), usize::from(month), i64::from(day));
-    let lengths = [31, 28 + leap_days(year) - leap_days(year - 1), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-    let before_year = (year - 1970) * 365 + leap_days(year - 1) - leap_days(1969);
-    (day <= lengths[month - 1]).then(|| before_year + lengths[..month - 1].iter().sum::<i64>() + day - 1)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,18 +78,8 @@ mod tests {
         for wrong in ["save=1", "last_day=2100-02-29", "last_day=2030-13-01", "last_day=2030-1", "last_day=1-1-0"] {
             assert_eq!(parse(wrong), None, "{wrong}");
         }
+        assert_eq!(parse("last_day=2030-01-01T10:00"), None);
+        assert_eq!(parse("last_day=9999-12-31"), terms(None, Some(Some(253_402_300_800))));
         assert_eq!(parse("last_day=1970-01-01").unwrap().apply(1.into(), DAY as u64), None);
-    }
-
-    #[test]
-    #[cfg(feature = "documents")]
-    fn random_dates_agree_with_a_calendar_library() {
-        let mut rng = fastrand::Rng::with_seed(1);
-        for _ in 0..2000 {
-            let (year, month, day) = (rng.i16(1900..2500), rng.i8(0..14), rng.i8(0..33));
-            let since = |date: jiff::civil::Date| i64::from((date - jiff::civil::date(1970, 1, 1)).get_days());
-            let expected = jiff::civil::Date::new(year, month, day).ok().map(since);
-            assert_eq!(days_since_1970(&format!("{year}-{month:02}-{day:02}")), expected);
-        }
     }
 }
