@@ -176,7 +176,7 @@ impl PicturesPage {
         let content_type = request.headers.get("content-type")?.to_str().ok()?.to_owned();
         let (peer, notices, body) = (self.peer.clone(), self.notices.clone(), request.body.clone());
         Some(queued(self.uploads.push(Box::new(move || {
-            let Some(files) = upload::files(&content_type, &body) else {
+            let Some(files) = upload::files(&content_type, body) else {
                 let problem = SharingError::Invalid("the form is incomplete, or has too many files".into());
                 return lock(&notices).add("Adding pictures", Err(problem));
             };

@@ -238,9 +238,22 @@ fn ten_thousand_pictures_give_a_small_page_on_which_each_picture_can_be_found() 
 #[test]
 fn a_truncated_upload_gives_no_file() {
     let body = Bytes::from("--x\r\nContent-Disposition: form-data; filename=\"a%22\"\r\n\r\n1\r\n\r\n--y\r\n--x--");
-    let files = |length| upload::files("multipart/form-data; boundary=x", &body.slice(..length));
+    let files = |length| upload::files("multipart/form-data; boundary=x", body.slice(..length));
     assert_eq!(files(body.len()), Some(vec![("a\"".into(), "1\r\n\r\n--y".into())]));
     assert!((0..body.len()).all(|length| files(length).is_none()));
+}
+
+#[test]
+fn a_form_with_too_many_files_or_an_unreadable_name_gives_no_file() {
+    let count = |name: &[u8], files: usize| {
+        let head = b"--x\r\nContent-Disposition: form-data; name=\"file\"; filename=\"";
+        let part: Vec<u8> = [&head[..], name, &b"\"\r\n\r\n1\r\n"[..]].concat();
+        let body: Vec<u8> = [part.repeat(files), b"--x--".to_vec()].concat();
+        upload::files("multipart/form-data; boundary=x", body.into()).map(|files| files.len())
+    };
+    assert_eq!(count("é.png".as_bytes(), 1000), Some(1000));
+    assert_eq!(count(b"a.png", 1001), None);
+    assert_eq!(count(b"\xe9.png", 1), None);
 }
 
 #[test]

@@ -5,29 +5,33 @@ use crate::service::sharing::error::SharingError;
 use crate::service::sharing::titles::printable;
 use crate::service::stego::image_file::note_on_file;
 use bytes::Bytes;
+use futures_util::{FutureExt, stream};
+use std::convert::Infallible;
 
+/// Maximum number of files in one form. The server limits the size of the body before it gets here.
 const FILES_MAX: usize = 1000;
 
 /// Returns the title and the content of each file. Returns `None` if the body is malformed or has too many files.
-pub(super) fn files(content_type: &str, body: &Bytes) -> Option<Vec<(String, Bytes)>> {
-    let boundary = content_type.split_once("boundary=")?.1.split(';').next()?.trim_matches('"');
-    let delimiter = format!("\r\n--{boundary}").into_bytes();
-    // The first delimiter has no line break in front.
-    let (mut rest, mut files) = (body.strip_prefix(&delimiter[2..])?, Vec::new());
-    while !rest.starts_with(b"--") {
-        let (part, after) = split(rest, &delimiter).filter(|_| files.len() < FILES_MAX)?;
-        let (head, content) = split(part, b"\r\n\r\n")?;
-        if let Some((name, _)) = split(head, b"filename=\"").and_then(|(_, name)| split(name, b"\"")) {
-            files.push((printable(&String::from_utf8_lossy(name).replace("%22", "\"")), body.slice_ref(content)));
+pub(super) fn files(content_type: &str, body: Bytes) -> Option<Vec<(String, Bytes)>> {
+    let boundary = multer::parse_boundary(content_type).ok()?;
+    let mut form = multer::Multipart::new(stream::iter([Ok::<_, Infallible>(body)]), boundary);
+    let read = async {
+        let mut files = Vec::new();
+        while let Some(field) = form.next_field().await.ok()? {
+            if files.len() == FILES_MAX {
+                return None;
+            }
+            match field.file_name().map(|name| printable(&name.replace("%22", "\""))) {
+                Some(title) => files.push((title, field.bytes().await.ok()?)),
+                // The file's name is missing or not UTF-8. Skipping the file would lose it without a word.
+                None if field.name() == Some("file") => return None,
+                None => {}
+            }
         }
-        rest = after;
-    }
-    Some(files)
-}
-
-fn split<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let at = bytes.windows(separator.len()).position(|window| window[0] == separator[0] && window == separator)?;
-    Some((&bytes[..at], &bytes[at + separator.len()..]))
+        Some(files)
+    };
+    // The whole body is in memory, so the parser never waits.
+    read.now_or_never()?
 }
 
 /// Publishes a file, unless an own picture has the same title and content. So a repeated POST adds nothing.
