@@ -109,7 +109,8 @@ impl Netmap {
     }
 }
 
-/// The order of addresses in a new ring: by host, then by port as a number.
+/// The order of addresses in a new ring: by host, then by port as a number. The catalog's `apply` uses it, so it
+/// must never change, and does not share the parser of other addresses.
 pub(super) fn place_of(address: &str) -> (&str, u32, &str) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     (host, port.parse().unwrap_or(u32::MAX), port)

@@ -172,5 +172,5 @@ fn named<'a>(text: &str, members: impl Iterator<Item = &'a RingNode> + Clone) ->
 }
 
 fn port_of(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(_, port)| port)
+    crate::base::address::split(address).1.unwrap_or(address)
 }

@@ -2,6 +2,7 @@
 
 use super::options::PeerOptions;
 use super::profile_folder::replace;
+use crate::base::address;
 use crate::service::sharing::error::SharingError;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
@@ -112,8 +113,10 @@ fn cluster_port(peer_port: u16) -> Option<u16> {
     peer_port.checked_add(CLUSTER_PORT_DISTANCE).filter(|_| peer_port != 0)
 }
 
-fn host_and_port(address: &str) -> (&str, u16) {
-    address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?))).unwrap_or((address, 0))
+/// The port is 0, which asks for any free port, if the address has none. `PeerAddr` would refuse both.
+fn host_and_port(text: &str) -> (&str, u16) {
+    let (host, port) = address::split(text);
+    port.and_then(|port| port.parse().ok()).map_or((text, 0), |port| (host, port))
 }
 
 #[cfg(test)]
