@@ -151,7 +151,7 @@ impl Client {
     /// Reads `length` bytes from `offset` on, or fewer at the end of the file.
     ///
     /// # Errors
-    /// As for [`pull`](Client::pull). An offset behind the end has the code `Range`.
+    /// As for [`pull`](Client::pull). An offset beyond the end has the code `Range`.
     pub fn pull_range(&self, name: &str, offset: u64, length: u64) -> Result<Vec<u8>, ClientError> {
         unchanged(|| {
             let mut range =

@@ -346,6 +346,7 @@ impl HttpClient {
         self.dialler.round()
     }
 
+    /// Closes the connection, and makes the next call try another node first.
     pub(crate) fn leave_node(&mut self) {
         self.connection = None;
         self.dialler.demote_current();
