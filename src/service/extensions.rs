@@ -60,10 +60,10 @@ mod topic_bytes {
 #[cfg(all(test, feature = "actors"))]
 mod actor_bytes {
     use crate::service::actor::{
-        Batch, Command, HeldWrite, Parcel, RequestHead, Response, Rider, ShardWrite, WholeWrite,
+        Batch, Command, HeldWrite, MessageBatch, RequestExtension, RequestHead, Response, ShardWrite, WholeWrite,
     };
 
-    crate::base::codec::pinned::pinned!(actors: Batch, RequestHead, Response, Command, ShardWrite, HeldWrite, Rider, Parcel, WholeWrite);
+    crate::base::codec::pinned::pinned!(actors: Batch, RequestHead, Response, Command, ShardWrite, HeldWrite, RequestExtension, MessageBatch, WholeWrite);
 }
 
 #[cfg(all(test, feature = "actors", feature = "cli"))]

@@ -1,16 +1,19 @@
-//! Keeps requests from the actors that may have been on their way for longer than an idempotency key lives.
+//! Drops stale duplicates of requests before they reach an actor.
 //!
-//! A link delivers what it has queued after a cut of any length. Meanwhile, another attempt may have been handled and
-//! forgotten. So the owner sends a *probe*, and the sender *echoes* the calls that are still open. A link keeps the
-//! order, so all requests behind an echo are younger than its probe. No two clocks are compared.
+//! After a partition of any length, a link still delivers what it has queued. Meanwhile, another attempt of the same
+//! call may have been handled, and its idempotency key may have expired. The old request would then run a second time.
+//!
+//! So the owner holds back a request that may be a duplicate, and sends a *probe*. The sender replies with an *echo*
+//! that lists its open calls. A link keeps the order, so each request that follows the echo was sent after the probe.
+//! The owner thus learns the age of requests without comparing two clocks.
 
-use super::wire::{OpenCalls, RequestHead, Rider};
+use super::wire::{OpenCalls, RequestExtension, RequestHead};
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long after a probe the requests of its peer pass at once.
+/// For this time after a probe, the requests of its peer count as fresh, and need no further probe.
 const TRUST_TIME: Duration = Duration::from_secs(30);
 /// Maximum size of the requests that wait for an echo. Further ones are refused.
 pub(super) const ARRIVED_BYTES_MAX: usize = 128 << 20;
@@ -19,7 +22,7 @@ pub(super) struct Request {
     pub(super) head: RequestHead,
     pub(super) key: Box<str>,
     pub(super) message: Box<[u8]>,
-    pub(super) rider: Rider,
+    pub(super) extension: RequestExtension,
 }
 
 #[derive(Default)]
@@ -37,11 +40,12 @@ struct Peer {
 }
 
 impl Arrivals {
-    /// Returns whether a request must go to [`Arrivals::keep`]. Requests keep their order.
+    /// Returns whether a request must wait in [`Arrivals::keep`]. Once one request of a peer waits, all its later ones
+    /// do, so that they keep their order.
     pub(super) fn must_wait(&self, from: Incarnation, head: &RequestHead, now: Time) -> bool {
         match self.peers.get(&from) {
             Some(peer) if !peer.waiting.is_empty() => true,
-            peer => head.may_have_twin() && peer.is_none_or(|peer| now.since(peer.probed_at) > TRUST_TIME),
+            peer => head.may_be_duplicate() && peer.is_none_or(|peer| now.since(peer.probed_at) > TRUST_TIME),
         }
     }
 
@@ -68,7 +72,7 @@ impl Arrivals {
     pub(super) fn echoed(&mut self, from: Incarnation, open: &OpenCalls, now: Time) -> Vec<Request> {
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.waiting.is_empty()) else { return Vec::new() };
         if now.since(peer.probed_at) > TRUST_TIME {
-            // The echo itself may be old.
+            // The echo itself may have been stuck in the link, so it proves nothing.
             peer.probed_at = now;
             self.probes.push(from);
             return Vec::new();
@@ -78,7 +82,7 @@ impl Arrivals {
         requests.retain_mut(|Request { head, .. }| {
             let left_ms = open.get(&(head.ticket.shard, head.ticket.number)).copied();
             head.timeout_ms = left_ms.unwrap_or(head.timeout_ms);
-            left_ms.is_some() || !head.may_have_twin()
+            left_ms.is_some() || !head.may_be_duplicate()
         });
         requests
     }
@@ -91,6 +95,6 @@ impl Arrivals {
 
 impl Request {
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.key.len() + self.message.len() + size_of_val(&self.rider.holds[..])
+        size_of::<Self>() + self.key.len() + self.message.len() + size_of_val(&self.extension.holds[..])
     }
 }

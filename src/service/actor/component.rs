@@ -1,35 +1,34 @@
-//! The component for one type of actors: connects the sender, the owner, the seat and the pool with the node.
+//! The component for one type of actors. It connects the parts of this module with the node.
+//!
+//! Inputs become method calls on the [`Sender`], the [`Owner`], the [`HostLease`] and the [`Pool`]. `flush` then runs
+//! these parts in their order. The component learns the placement by polling this node's replica of the [`Registry`].
 
 use super::LOG;
 use super::arrivals::{ARRIVED_BYTES_MAX, Arrivals, Request};
-use super::clock::Clock;
-use super::condition::{Condition, Observed};
-use super::courier::{Allowances, Waybill};
+use super::commit_queue::STAGED_BYTES_MAX;
+use super::database_worker::{DatabaseWorker, Loaded};
 use super::definition::{Actor, FullName};
-use super::depot::{Depot, Loaded};
+use super::health::{Health, Observed};
 use super::holds::ScopedKey;
+use super::lease::{HostLease, ShardLease, Step};
 use super::ledger::{Found, Handover, Usage};
+use super::maintenance::{Maintenance, MaintenanceStep, RoundChecked, RoundDue};
+use super::outbox::{Allowances, Delivery};
 use super::owner::{Address, MAIL_BYTES_MAX, Owner};
-use super::parked::{MessageParked, ParkedMessage};
 use super::placement::{Ability, HostId, Place, Placement};
-use super::pool::{Pool, SLICE};
-use super::post::ERRAND_BYTES_MAX;
+use super::pool::{Pool, SLICE, Suspended};
 use super::registry::{ATTEMPT, Command, Registry};
-use super::runtime_end::Probes;
-use super::seat::{Seat, Step};
+use super::retries::{MessageParked, ParkedMessage};
 use super::sender::{CALL_BYTES_MAX, Ended, Envelope, NO_HOST, Sender};
 use super::settings::Actors;
 use super::shipping::Phase;
 use super::states::States;
-use super::storage::STAGED_BYTES_MAX;
-use super::suspended::Suspended;
-use super::tasks::Background;
+use super::stored_messages::REQUEST_BYTES_MAX;
+use super::tasks::{Background, ShutdownProbes};
 use super::tells::{OpenTell, Report, TellFailed, Tells, Unflushed};
-use super::tenure::Tenure;
-use super::timers::TimerFailed;
-use super::upkeep::{Chore, RoundChecked, RoundDue, Upkeep};
+use super::timers::{Clock, TimerFailed};
 use super::waking::Wakes;
-use super::wire::{Batch, OpenCalls, Outbox, RequestHead, Rider, records};
+use super::wire::{Batch, BatchWriter, OpenCalls, RequestExtension, RequestHead, records};
 use nodewright::component::{
     Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, Reply, RestartPolicy, RunMode,
     Time, To, Token,
@@ -46,20 +45,20 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time between two looks at the placement: usually, and while a call or a move waits for a change.
+/// The interval between two polls of the placement: usually, and while a call or a move waits for a change.
 const TICK: Duration = Duration::from_millis(100);
 const QUICK_TICK: Duration = Duration::from_millis(10);
-/// The wait for another host's lock begins anew after this time, because that host may no longer be the next.
-/// Each new wait costs entries of the log, and each outdated one a lease.
+/// A host waits this long for the lock of the next host, and then starts again, because the next host may have changed.
+/// A shorter time would cost more log entries, and each outdated wait costs a lease.
 const WATCH_TIME: Duration = Duration::from_secs(600);
-/// Tells that follow each other within this time share a batch, up to a number.
+/// Tells wait up to this time for further tells, or until there are so many, and then leave in one batch.
 const LINGER: Duration = Duration::from_millis(1);
 const LINGERING_MAX: usize = 256;
-/// No request goes to a peer that has not acknowledged so many bytes.
+/// Requests wait while their peer has so many unacknowledged bytes.
 const UNACKNOWLEDGED_MAX: u64 = 16 << 20;
-/// A hand-over ends when no request has arrived for this time, so that all senders know the new owners.
+/// A hand-over ends when no request has arrived for this time, because all senders then know the new owners.
 const QUIET_TIME: Duration = Duration::from_millis(400);
-/// A larger step of the cluster's time moves the inherited timers.
+/// If the cluster's time jumps ahead by more than this, the timers from earlier owners are scheduled again.
 const JUMP_MS: u64 = 1000;
 /// The lowest cluster level at which actors run.
 const SERVING_LEVEL: u8 = 3;
@@ -92,7 +91,8 @@ call! { #[doc = "Returns the settings of this node."] Settings() -> Arc<Actors<A
 call! { #[doc = "Returns access to the stored states, until this time."] OpenStates(Time) -> States }
 call! { #[doc = "Does nothing but cause a flush, which collects finished tasks and woken handlers."] Wake() -> () }
 
-/// All types hand their shards over at once, so that their waits for slow handlers do not add up.
+/// An event: the node is leaving. All types then hand their shards over in parallel, so that their waits for slow
+/// handlers do not add up.
 #[derive(Clone, Debug)]
 struct Leaving;
 
@@ -103,9 +103,12 @@ impl Event for Leaving {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Alarm {
     Tick,
+    /// The earliest open call times out.
     Deadline,
     ActorTimer,
+    /// The tells that wait for a batch must leave.
     Linger,
+    /// Turns wait behind a handler that may be slow, and may need another thread.
     Stall,
 }
 
@@ -114,24 +117,26 @@ pub(super) enum Signal {
     /// The placement if it has changed, the content of the ledger, and the cluster level.
     Polled(Result<(Option<Placement>, Usage, u8), CallError>),
     Locked(Result<Option<HeldLease>, CallError>),
-    /// A command of the seat, or of the storage, with the time of its proposal.
-    Seated(Time, Proposed),
+    /// The outcome of a command of the host lease, with the time of its proposal.
+    LeaseCommitted(Time, Proposed),
+    /// The same for a command of the commit queue.
     Stored(Time, Proposed),
-    /// The cluster's time, with the time of the question.
-    Dated(Time, Option<Duration>),
-    /// The wait for a host's lock has ended; with `true`, its lease has ended.
+    /// The local time at which the cluster's time was requested, and the answer.
+    ClusterTime(Time, Option<Duration>),
+    /// The wait for another host's lock is over. With `true`, this node has got the lock, so that host's lease has
+    /// expired.
     Watched(HostId, bool),
     Opened((u16, u64), Opening),
     Loaded(Vec<Address>, Option<Vec<Found>>),
     JobEnded(Token, bool),
-    /// Idempotency keys that were old at this time, and are not held.
+    /// Idempotency keys that had outlived their time at this moment, and have no hold in the ledger.
     Expired(Time, Vec<(u16, ScopedKey)>),
-    Chore(Chore),
+    MaintenanceStep(MaintenanceStep),
 }
 
-impl From<Chore> for Signal {
-    fn from(chore: Chore) -> Self {
-        Signal::Chore(chore)
+impl From<MaintenanceStep> for Signal {
+    fn from(step: MaintenanceStep) -> Self {
+        Signal::MaintenanceStep(step)
     }
 }
 
@@ -141,7 +146,7 @@ impl From<Alarm> for Signal {
     }
 }
 
-/// Who learns the outcome of a call.
+/// Who gets the outcome of a call: the caller, and for a tell also [`Tells`].
 struct Waiter<A> {
     reply: Option<Reply<Submit<A>>>,
     tell: Option<OpenTell>,
@@ -155,35 +160,36 @@ pub(super) struct ActorHost<A: Actor> {
     is_serving: bool,
     placement: Placement,
     clock: Clock,
-    seat: Seat,
+    host_lease: HostLease,
     sender: Sender<Waiter<A>>,
     tells: Tells<Reply<Flush<A>>>,
     owner: Owner<A>,
     arrivals: Arrivals,
     pool: Pool<A>,
     suspended: Suspended<A>,
-    upkeep: Upkeep<A>,
-    depot: Depot,
-    deliveries: Background<(Waybill, Result<Allowances, CallError>)>,
+    maintenance: Maintenance<A>,
+    database_worker: DatabaseWorker,
+    deliveries: Background<(Delivery, Result<Allowances, CallError>)>,
     unacknowledged: BTreeMap<Incarnation, u64>,
     /// The times of the alarms `Deadline` and `ActorTimer`.
     alarms: [Option<Time>; 2],
     is_polling: bool,
-    /// Whether this node has been a host while it had a Tokio runtime, or a handler has failed after its end.
+    /// Whether the handlers are known to use a Tokio runtime: this node has hosted actors while it had one, or a
+    /// handler has failed after it shut down.
     needs_tokio: bool,
-    probes: Probes,
+    probes: ShutdownProbes,
     /// Why this node's log has stopped. The placement is outdated from then on.
     log_disabled: Option<String>,
-    /// The number of tells that wait for others; `None` if the next flush must send.
+    /// The number of tells that wait for their batch to fill. `None` if the next flush must send at once.
     lingering: Option<usize>,
-    /// Whether an input since the last flush was for more than the sender. Each call causes several flushes.
+    /// Whether the next flush must run the owner. Each call causes several flushes, and most concern only the sender.
     concerns_owner: bool,
     /// The handovers to read again at the next tick.
     reopen: Vec<(u16, u64)>,
     handing_over: Vec<Reply<HandOver<A>>>,
-    /// When this node has last been a host, or has got a request.
+    /// The last time at which this node was a host or received a request.
     needed_at: Time,
-    condition: Condition,
+    health: Health,
 }
 
 impl<A: Actor> ActorHost<A> {
@@ -195,16 +201,16 @@ impl<A: Actor> ActorHost<A> {
         ActorHost {
             pool: Pool::new(settings.clone(), node.clone(), wakes.clone()),
             suspended: Suspended::new(node.clone(), wakes, wake),
-            depot: Depot::new(States::new(node.clone(), &settings, Time::ZERO), wake),
+            database_worker: DatabaseWorker::new(States::new(node.clone(), &settings, Time::ZERO), wake),
             deliveries: Background::new(node.clone(), wake),
             settings,
             node,
             is_serving: false,
             arrivals: Arrivals::default(),
-            upkeep: Upkeep::new(),
+            maintenance: Maintenance::new(),
             placement: Placement::default(),
             clock: Clock::default(),
-            seat: Seat::new(A::NAME, limits),
+            host_lease: HostLease::new(A::NAME, limits),
             sender: Sender::new(limits),
             tells: Tells::new(unflushed),
             owner: Owner::new(limits),
@@ -212,14 +218,14 @@ impl<A: Actor> ActorHost<A> {
             alarms: [None; 2],
             is_polling: false,
             needs_tokio: false,
-            probes: Probes::default(),
+            probes: ShutdownProbes::default(),
             log_disabled: None,
             lingering: None,
             concerns_owner: false,
             reopen: Vec::new(),
             handing_over: Vec::new(),
             needed_at: Time::ZERO,
-            condition: Condition::default(),
+            health: Health::default(),
         }
     }
 
@@ -229,7 +235,7 @@ impl<A: Actor> ActorHost<A> {
             Signal::Alarm(Alarm::Tick) => self.tick(cx),
             Signal::Alarm(Alarm::Deadline) => {
                 self.alarms[0] = None;
-                // Each alarm looks at all calls, so near deadlines share one.
+                // Each alarm scans all open calls, so deadlines that are close together share one alarm.
                 let unrouted = if self.is_serving { NO_HOST } else { AWAITS_LEVEL };
                 let next = self.sender.expire(now, unrouted).map(|next| next.max(now + QUICK_TICK));
                 self.set_alarm(Alarm::Deadline, next, cx);
@@ -241,27 +247,27 @@ impl<A: Actor> ActorHost<A> {
                 if let Ok((placement, usage, level)) = polled {
                     self.is_serving |= level >= SERVING_LEVEL;
                     if self.is_serving {
-                        self.tidy(&usage, cx);
+                        self.apply_usage(&usage, cx);
                     }
                     placement.into_iter().for_each(|placement| self.adopt(placement, cx));
-                    self.tend_database(&usage, now);
+                    self.maintain_database(&usage, now);
                 }
-                self.advance_seat(cx);
+                self.advance_lease(cx);
             }
             Signal::Locked(outcome) => {
-                self.seat.locked(outcome, now);
-                self.advance_seat(cx);
+                self.host_lease.locked(outcome, now);
+                self.advance_lease(cx);
             }
-            Signal::Seated(proposed_at, outcome) => {
+            Signal::LeaseCommitted(proposed_at, outcome) => {
                 self.set_clock(proposed_at, &outcome, now);
-                self.seat.committed(outcome.map(|done| done.output.map(|_| done.at.index)), now);
+                self.host_lease.committed(outcome.map(|done| done.output.map(|_| done.at.index)), now);
                 self.poll(cx);
             }
             Signal::Stored(proposed_at, outcome) => {
                 self.set_clock(proposed_at, &outcome, now);
                 self.owner.stored(outcome.and_then(|done| done.output.map_err(CallError::Refused)), now);
             }
-            Signal::Dated(proposed_at, date) => {
+            Signal::ClusterTime(proposed_at, date) => {
                 if let Some(machine) = date.filter(|it| it.as_millis() as u64 > self.clock.reached_ms(now) + JUMP_MS) {
                     self.adopt_clock(Clock { machine, proposed_at, decided_at: now, ..self.clock }, now);
                 }
@@ -271,9 +277,10 @@ impl<A: Actor> ActorHost<A> {
                 cx.call(depart, now + ATTEMPT, move |_| Signal::Watched(host, false));
             }
             Signal::Watched(host, false) => {
-                self.seat.watched(host);
-                // A log that refuses this node at once would be asked without a pause. A host loses its lease then.
-                if self.seat.tenancy().is_some() {
+                self.host_lease.watched(host);
+                // If the log refuses this node at once, polling again would spin without a pause. A host loses its
+                // lease in that case, so only hosts poll here, and other nodes wait for the tick.
+                if self.host_lease.joined().is_some() {
                     self.poll(cx);
                 }
             }
@@ -283,29 +290,30 @@ impl<A: Actor> ActorHost<A> {
                 for (actor, found) in actors.into_iter().zip(found) {
                     match found {
                         Found::InLog(state) => self.owner.loaded(actor, state),
-                        Found::InDatabase => self.depot.want(actor),
+                        Found::InDatabase => self.database_worker.want(actor),
                     }
                 }
             }
             Signal::JobEnded(job, is_slow) => self.pool.ended(job, is_slow),
             Signal::Expired(listed_at, keys) => self.owner.expire(keys, listed_at),
-            Signal::Chore(chore) => self.upkeep.resume(chore, cx),
+            Signal::MaintenanceStep(step) => self.maintenance.resume(step, cx),
         }
     }
 
-    fn tidy(&mut self, usage: &Usage, cx: Cx<'_, '_, A>) {
+    /// Passes the size of the ledger to the owner, and starts the maintenance that is due.
+    fn apply_usage(&mut self, usage: &Usage, cx: Cx<'_, '_, A>) {
         let (now, sender_bytes) = (cx.now(), usage.sender_bytes);
         let uses_database = matches!(usage.phase, Phase::Database | Phase::Returning(_));
-        self.owner.tidy(usage.bytes + sender_bytes, uses_database, usage.states > 0, now);
+        self.owner.apply_usage(usage.bytes + sender_bytes, uses_database, usage.states > 0, now);
         let ability =
             Ability { version: self.settings.limits.readable_version(), has_store: self.settings.store.is_some() };
-        self.seat.declare(ability, self.depot.is_cut_off(now));
+        self.host_lease.declare(ability, self.database_worker.is_cut_off(now));
         let is_urgent = usage.bytes + 4 * sender_bytes > self.settings.limits.stored_bytes;
         if sender_bytes > 0 && (is_urgent || self.sender.len() == 0) {
-            self.upkeep.settle(self.sender.floors(), is_urgent, cx);
+            self.maintenance.settle(self.sender.floors(), is_urgent, cx);
         }
-        self.upkeep.sweep(usage, self.seat.tenancy().is_some(), cx);
-        self.upkeep.age_holds(usage, cx);
+        self.maintenance.sweep(usage, self.host_lease.joined().is_some(), cx);
+        self.maintenance.age_holds(usage, cx);
         let mut keys = self.owner.old_keys(now);
         if !keys.is_empty() {
             let unheld = Read::new(Consistency::Stale, move |it: &Registry<A>| {
@@ -316,12 +324,13 @@ impl<A: Actor> ActorHost<A> {
         }
     }
 
-    /// The owner of the first shard ships. It begins only when no host would lose its shards by that.
-    fn tend_database(&mut self, usage: &Usage, now: Time) {
-        let Some((me, _)) = self.seat.tenancy() else { return };
+    /// Lets the owner of the first shard write states to the database. It starts using a new database only when all
+    /// hosts have a store, because a host without one would lose its shards.
+    fn maintain_database(&mut self, usage: &Usage, now: Time) {
+        let Some((me, _)) = self.host_lease.joined() else { return };
         let is_first = self.placement.places().first().is_some_and(|place| place.owner == me);
         let all_have_store = || self.placement.hosts().keys().all(|host| self.placement.ability(*host).has_store);
-        self.depot.tend(usage, is_first && (usage.phase != Phase::Unused || all_have_store()), now);
+        self.database_worker.maintain(usage, is_first && (usage.phase != Phase::Unused || all_have_store()), now);
     }
 
     /// Returns whether each shard has an owner that seems to be alive, and that can load its states.
@@ -336,10 +345,10 @@ impl<A: Actor> ActorHost<A> {
     fn tick(&mut self, cx: Cx<'_, '_, A>) {
         let now = cx.now();
         self.poll(cx);
-        self.note_outlived(now);
+        self.note_still_blocking(now);
         self.owner.retry();
         std::mem::take(&mut self.reopen).into_iter().for_each(|epoch| read_handover(epoch, cx));
-        if !self.seat.is_vacant() {
+        if !self.host_lease.is_released() {
             self.needed_at = now;
         }
         let is_free = now.since(self.needed_at) >= QUIET_TIME;
@@ -347,10 +356,10 @@ impl<A: Actor> ActorHost<A> {
             let why = "the node still hosts actors, and goes on handing them over: call again to wait";
             reply.send(if is_free { Ok(()) } else { Err(CallError::Failed(why.into())) }, cx);
         }
-        if self.condition.is_due(now) {
+        if self.health.is_due(now) {
             self.show(cx);
             if self.settings.limits.is_durable {
-                cx.call(ReadTime::default(), now + ATTEMPT, move |date| Signal::Dated(now, date.ok()));
+                cx.call(ReadTime::default(), now + ATTEMPT, move |date| Signal::ClusterTime(now, date.ok()));
             }
         }
         let is_waiting = self.sender.is_waiting() || self.owner.is_moving();
@@ -363,14 +372,14 @@ impl<A: Actor> ActorHost<A> {
             limits: &self.settings.limits,
             owner: &self.owner,
             placement: &self.placement,
-            seat_error: self.seat.last_error(),
+            lease_error: self.host_lease.last_error(),
             open_calls: self.sender.len(),
             refused: self.sender.refused() + self.owner.refused(),
             has_lost_tokio: self.needs_tokio && self.node.has_lost_tokio(),
-            database_problem: self.depot.problem(now).filter(|_| self.seat.tenancy().is_some()),
+            database_problem: self.database_worker.problem(now).filter(|_| self.host_lease.joined().is_some()),
             oldest_handlers: [self.pool.oldest(), self.suspended.oldest(now)],
         };
-        self.condition.publish(&observed, cx);
+        self.health.publish(&observed, cx);
     }
 
     fn poll(&mut self, cx: Cx<'_, '_, A>) {
@@ -391,40 +400,40 @@ impl<A: Actor> ActorHost<A> {
         }
         self.placement = placement;
         self.sender.reconsider(&self.placement);
-        self.check_seat(cx.now());
+        self.check_lease(cx.now());
     }
 
-    fn check_seat(&mut self, now: Time) {
-        if self.seat.check(&self.placement, now) {
+    fn check_lease(&mut self, now: Time) {
+        if self.host_lease.check(&self.placement, now) {
             self.owner.close_all();
         }
     }
 
-    fn advance_seat(&mut self, cx: Cx<'_, '_, A>) {
+    fn advance_lease(&mut self, cx: Cx<'_, '_, A>) {
         if !self.is_serving {
             return;
         }
         let now = cx.now();
-        self.check_seat(now);
-        let me = self.seat.tenancy().map(|(id, _)| id);
+        self.check_lease(now);
+        let me = self.host_lease.joined().map(|(id, _)| id);
         self.needs_tokio |= me.is_some() && self.node.tokio().is_some();
         self.owner.follow(&self.placement, me, now);
         if self.owner.is_moving() {
-            self.note_outlived(now);
+            self.note_still_blocking(now);
         }
         self.advance_moves(now);
         let closed = me.map_or_else(Vec::new, |me| self.owner.unreleased(&self.placement, me));
         let ttl = self.settings.limits.lease;
-        if let Some((host, lock)) = self.seat.watch(&self.placement, |host| is_alive(host, cx)) {
+        if let Some((host, lock)) = self.host_lease.watch(&self.placement, |host| is_alive(host, cx)) {
             let watched = move |got| Signal::Watched(host, matches!(got, Ok(Some(_))));
             cx.call(AcquireLease::lock(lock, ttl), now + WATCH_TIME, watched);
         }
-        while let Some(step) = self.seat.step(cx.me(), &self.placement, &closed, now) {
+        while let Some(step) = self.host_lease.step(cx.me(), &self.placement, &closed, now) {
             match step {
                 Step::Lock(name) => cx.call(AcquireLease::try_lock(name, ttl), now + ttl + ATTEMPT, Signal::Locked),
                 Step::Propose(command, lease) => {
                     let propose = Propose::<Registry<A>>::new(&command).fenced(&lease.token());
-                    cx.call(propose, now + ATTEMPT, move |outcome| Signal::Seated(now, outcome));
+                    cx.call(propose, now + ATTEMPT, move |outcome| Signal::LeaseCommitted(now, outcome));
                 }
             }
         }
@@ -448,42 +457,46 @@ impl<A: Actor> ActorHost<A> {
         let Ok((place, handover, time)) = outcome else {
             return self.reopen.extend(self.owner.has(shard, epoch).then_some((shard, epoch)));
         };
-        match (place.filter(|place| place.epoch == epoch), self.seat.tenancy()) {
+        match (place.filter(|place| place.epoch == epoch), self.host_lease.joined()) {
             (Some(place), Some((me, lease))) if place.owner == me => {
-                let tenure = Tenure::new(lease.clone(), self.node.clone());
-                self.note_outlived(now);
-                // After a slow command, the clock lags. A timer that the former owner has begun must still be overdue.
-                self.owner.open((shard, epoch), tenure, handover, self.clock.at_least(time, now), now)
+                let shard_lease = ShardLease::new(lease.clone(), self.node.clone());
+                self.note_still_blocking(now);
+                // After a slow command, `self.clock` lags behind the state machine. A timer that the former owner has
+                // begun must still count as overdue here, or a call could overtake it.
+                self.owner.open((shard, epoch), shard_lease, handover, self.clock.at_least(time, now), now)
             }
-            (Some(place), None) if self.seat.is_joining_as(place.owner) => self.reopen.push((shard, epoch)),
+            (Some(place), None) if self.host_lease.is_joining_as(place.owner) => self.reopen.push((shard, epoch)),
             _ => self.owner.close(shard, epoch),
         }
     }
 
-    /// A shard can get its next epoch on the same node, as after an adoption, while a handler of the last one blocks.
-    fn note_outlived(&mut self, now: Time) {
+    /// Tells the owner which actors still have a handler of an ended epoch on a thread.
+    ///
+    /// A shard can get its next epoch on the same node, for example when a database is adopted. Such an actor must not
+    /// begin a second turn beside the old one.
+    fn note_still_blocking(&mut self, now: Time) {
         let blocking = self.pool.running().into_iter();
-        let outlived = blocking.filter(|(turn, _, tenure)| !tenure.is_valid(now) && !turn.hangs(now));
-        self.owner.set_outlived(outlived.map(|(turn, key, _)| (turn.shard, key)).collect());
+        let still_blocking = blocking.filter(|(turn, _, shard_lease)| !shard_lease.is_valid(now) && !turn.hangs(now));
+        self.owner.set_still_blocking(still_blocking.map(|(turn, key, _)| (turn.shard, key)).collect());
     }
 
     fn receive(&mut self, from: Incarnation, batch: Batch, body: &[u8], cx: Cx<'_, '_, A>) {
         let now = cx.now();
         self.concerns_owner |= !matches!(batch, Batch::Responses);
         match batch {
-            // A sender that knows this node as a host also knows that the level is reached.
+            // Only senders below level 3 use this batch, and no host serves them.
             Batch::Requests => {}
             Batch::Responses => records(body).for_each(|response| self.sender.receive(from, response)),
             Batch::HeldRequests => self.admit(from, body, cx),
             Batch::Probe => {
-                let mut out = Outbox::default();
+                let mut out = BatchWriter::default();
                 out.echo(from, &self.sender.echo(from, now));
                 self.transmit(Batch::Echo, out.take(), cx);
             }
             Batch::Echo => {
                 let Some(open) = records::<OpenCalls>(body).next() else { return };
-                for Request { head, key, message, rider } in self.arrivals.echoed(from, &open, now) {
-                    self.owner.receive(from, head, &key, &message, rider, now);
+                for Request { head, key, message, extension } in self.arrivals.echoed(from, &open, now) {
+                    self.owner.receive(from, head, &key, &message, extension, now);
                 }
             }
         }
@@ -496,9 +509,9 @@ impl<A: Actor> ActorHost<A> {
         let now = cx.now();
         self.needed_at = now;
         let is_recent = from == cx.me() || planted!(self.settings.limits.mutant, OldRequestsPass);
-        for (head, key, message, rider) in records::<(RequestHead, &str, &[u8], Rider)>(body) {
+        for (head, key, message, extension) in records::<(RequestHead, &str, &[u8], RequestExtension)>(body) {
             if is_recent || !self.arrivals.must_wait(from, &head, now) {
-                self.owner.receive(from, head, key, message, rider, now);
+                self.owner.receive(from, head, key, message, extension, now);
             } else if self.arrivals.is_full() {
                 self.owner.refuse(
                     from,
@@ -506,7 +519,7 @@ impl<A: Actor> ActorHost<A> {
                     texts::busy("too many messages reach the actor's node; try again later"),
                 );
             } else {
-                self.arrivals.keep(from, Request { head, key: key.into(), message: message.into(), rider }, now);
+                self.arrivals.keep(from, Request { head, key: key.into(), message: message.into(), extension }, now);
             }
         }
     }
@@ -534,7 +547,7 @@ impl<A: Actor> ActorHost<A> {
         if !self.sender.is_waiting() || !self.is_serving {
             return;
         }
-        let mut out = Outbox::default();
+        let mut out = BatchWriter::default();
         let reach = |owner| {
             (is_alive(owner, cx), self.unacknowledged.get(&owner).is_none_or(|bytes| *bytes < UNACKNOWLEDGED_MAX))
         };
@@ -564,7 +577,7 @@ impl<A: Actor> ActorHost<A> {
         self.owner.fire_timers(now);
         self.advance_moves(now);
         if self.settings.limits.is_durable {
-            self.owner.run_post(now);
+            self.owner.run_stored_messages(now);
             self.owner.shrink(now);
         }
         self.pool.submit(self.suspended.take_woken());
@@ -589,13 +602,13 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn advance_moves(&mut self, now: Time) {
-        let underway = || self.pool.underway(now).into_iter().chain(self.suspended.underway(now)).collect();
-        self.owner.advance_moves(&underway, now);
+        let active = || self.pool.active(now).into_iter().chain(self.suspended.active(now)).collect();
+        self.owner.advance_moves(&active, now);
     }
 
     fn collect_turns(&mut self, now: Time) {
         for turn in self.pool.collect() {
-            let Some(mut turn) = self.suspended.sift(turn) else { continue };
+            let Some(mut turn) = self.suspended.keep_if_waiting(turn) else { continue };
             // A waiting handler is dropped here if its shard has left, and its destructors may need the runtime.
             let _entered = self.node.tokio().filter(|_| turn.is_suspended()).map(|runtime| runtime.enter());
             if self.settings.limits.is_durable && turn.has_failed() && self.is_stopping() {
@@ -615,9 +628,10 @@ impl<A: Actor> ActorHost<A> {
         }
     }
 
-    /// Returns whether the node refuses calls, which begins before [`Input::Stop`] arrives.
+    /// Returns whether the node is stopping. It refuses calls from then on, even before [`Input::Stop`] arrives.
     ///
-    /// A handler may have failed or given up for that reason alone. Its result is dropped, so the next owner runs it again.
+    /// A handler may have failed only because of such a refusal. Its result is therefore dropped, and the next owner
+    /// runs it again.
     fn is_stopping(&self) -> bool {
         matches!(self.node.call_later(Wake::<A>(PhantomData), ATTEMPT).try_take(), Some(Err(CallError::Stopping)))
     }
@@ -629,7 +643,7 @@ impl<A: Actor> ActorHost<A> {
             log::warn!(target: LOG, "the timer '{name}' of the actor {actor} {key:?} has failed, and {then}: {why}");
             cx.publish(failure);
         }
-        for ParkedMessage { key, id, why, .. } in self.owner.post().take_parked() {
+        for ParkedMessage { key, id, why, .. } in self.owner.stored_messages_mut().take_parked() {
             log::warn!(target: LOG, "the stored message {id:032x} for the actor {} {key:?} is parked: {why}", A::NAME);
             cx.publish(MessageParked { actor: A::NAME, key, id, why });
         }
@@ -638,8 +652,8 @@ impl<A: Actor> ActorHost<A> {
     /// Takes the results of deliveries and of the database.
     fn collect_tasks(&mut self, cx: Cx<'_, '_, A>) {
         let now = cx.now();
-        self.deliveries.collect().into_iter().for_each(|(waybill, it)| self.owner.delivered(waybill, &it, now));
-        let (loads, has_stepped) = self.depot.collect(now);
+        self.deliveries.collect().into_iter().for_each(|(delivery, it)| self.owner.delivered(delivery, &it, now));
+        let (loads, has_stepped) = self.database_worker.collect(now);
         for load in loads {
             match load {
                 Loaded::States(actors, states) => {
@@ -648,7 +662,7 @@ impl<A: Actor> ActorHost<A> {
                 Loaded::Failed(actors, why) => {
                     let awaited = actors.iter().filter_map(|it| Some((self.owner.repeatable_for(it)?, &it.2)));
                     if let Some((time, key)) = awaited.max() {
-                        self.depot.await_repetition(key, why.as_deref(), time, now);
+                        self.database_worker.await_repetition(key, why.as_deref(), time, now);
                     }
                     self.owner.load_failed(actors, why.as_deref(), now);
                 }
@@ -660,14 +674,14 @@ impl<A: Actor> ActorHost<A> {
     }
 
     fn start_tasks(&mut self, now: Time) {
-        self.depot.load(self.owner.is_crowded(), self.owner.is_storing(), now);
-        for (waybill, runs) in self.owner.post().depart(now) {
-            let Some(receiver) = self.settings.receivers.get(waybill.receiving_type()) else {
+        self.database_worker.load(self.owner.exceeds_live_bytes(), self.owner.is_storing(), now);
+        for (delivery, runs) in self.owner.stored_messages_mut().start_deliveries(now) {
+            let Some(receiver) = self.settings.receivers.get(delivery.receiving_type()) else {
                 let unknown = CallError::Refused("this node's program lacks `Actors::sends_to` for that type".into());
-                self.owner.delivered(waybill, &Err(unknown), now);
+                self.owner.delivered(delivery, &Err(unknown), now);
                 continue;
             };
-            self.deliveries.start((receiver.deliver)(self.node.clone(), A::NAME, runs), |outcome| (waybill, outcome));
+            self.deliveries.start((receiver.deliver)(self.node.clone(), A::NAME, runs), |outcome| (delivery, outcome));
         }
     }
 
@@ -675,13 +689,15 @@ impl<A: Actor> ActorHost<A> {
         let now = cx.now();
         self.owner.take_unopened().into_iter().for_each(|epoch| read_handover(epoch, cx));
         let actors = self.owner.take_unloaded();
-        if !self.depot.trusts_log() {
-            actors.into_iter().for_each(|actor| self.depot.want(actor));
+        if !self.database_worker.trusts_log() {
+            actors.into_iter().for_each(|actor| self.database_worker.want(actor));
         } else if !actors.is_empty() {
-            // This replica has applied the start of the epoch, and all that this node has stored since.
+            // A stale read suffices: this replica has applied the start of the epoch, and everything that this node has
+            // stored since.
             let (wanted, has_store) = (actors.clone(), self.settings.store.is_some());
             let read = move |it: &Registry<A>| {
-                // The folders of the nodes may be new or old, while the database has the states.
+                // The log may be new or restored while the database has the states. Send such a load through the
+                // database worker, which checks the database or reports the missing store.
                 let shipping = it.ledger().shipping();
                 let is_unchecked: bool = if has_store { shipping.is_unused() } else { shipping.needs_store() };
                 let find = |(shard, _, key): &Address| {
@@ -716,7 +732,7 @@ impl<A: Actor> ActorHost<A> {
             .for_each(|(reply, report)| reply.send(Ok(report), cx));
     }
 
-    /// Lets an alarm ring at `at`, unless it rings earlier.
+    /// Sets an alarm for `at`, unless it is already set for an earlier time.
     fn set_alarm(&mut self, alarm: Alarm, at: Option<Time>, cx: Cx<'_, '_, A>) {
         let set = &mut self.alarms[usize::from(alarm == Alarm::ActorTimer)];
         if let Some(at) = at.filter(|at| set.is_none_or(|set| *at < set)) {
@@ -747,10 +763,10 @@ impl<A: Actor> Answers<Submit<A>> for ActorHost<A> {
                 .send(Err(CallError::Refused(format!("this node cannot find actors without its log: {why}"))), cx);
         }
         let deadline = envelope.safe_until.map_or(reply.deadline(), |until| until.min(reply.deadline()));
-        let (is_tell, teller, mut is_accepted) = (envelope.is_tell, envelope.teller.take(), false);
+        let (is_tell, thread, mut is_accepted) = (envelope.is_tell, envelope.thread.take(), false);
         let opened = self.sender.open(envelope, deadline, |must_wait| {
             is_accepted = is_tell && !must_wait;
-            Waiter { reply: (!is_accepted).then(|| reply.clone()), tell: is_tell.then(|| self.tells.begin(teller)) }
+            Waiter { reply: (!is_accepted).then(|| reply.clone()), tell: is_tell.then(|| self.tells.begin(thread)) }
         });
         self.lingering = self.lingering.filter(|_| is_accepted).map(|tells| tells + 1);
         self.set_alarm(Alarm::Deadline, Some(deadline), cx);
@@ -774,7 +790,7 @@ impl<A: Actor> Answers<HandOver<A>> for ActorHost<A> {
         if is_leaving {
             cx.publish(Leaving);
         }
-        self.seat.retire();
+        self.host_lease.retire();
         self.handing_over.push(reply);
     }
 }
@@ -787,7 +803,7 @@ impl<A: Actor> Answers<Settings<A>> for ActorHost<A> {
 
 impl<A: Actor> Answers<OpenStates<A>> for ActorHost<A> {
     fn answer(&mut self, OpenStates(until, _): OpenStates<A>, reply: Reply<OpenStates<A>>, cx: Cx<'_, '_, A>) {
-        reply.send(Ok(self.depot.states(until)), cx);
+        reply.send(Ok(self.database_worker.states(until)), cx);
     }
 }
 
@@ -817,7 +833,8 @@ impl<A: Actor> NetComponent for ActorHost<A> {
                 EventType::of::<RoundChecked>(),
             ],
             run_mode: RunMode::Inline,
-            // Owners recognise a repeated call by the sender's incarnation and its number.
+            // Owners recognise a repeated call by the sender's incarnation and the call's number. A restart of only
+            // this component would reuse numbers.
             restart_policy: RestartPolicy::RestartNode,
             wants_credit: true,
             job_threads: if self.settings.limits.hosts { self.settings.limits.threads } else { 0 },
@@ -826,13 +843,13 @@ impl<A: Actor> NetComponent for ActorHost<A> {
                 false => "a message is handled at most once; a state is lost when its actor rests, moves or fails",
             },
             memory_ceiling: Some(|_| {
-                (CALL_BYTES_MAX + ARRIVED_BYTES_MAX + MAIL_BYTES_MAX + STAGED_BYTES_MAX + ERRAND_BYTES_MAX) as u64
+                (CALL_BYTES_MAX + ARRIVED_BYTES_MAX + MAIL_BYTES_MAX + STAGED_BYTES_MAX + REQUEST_BYTES_MAX) as u64
             }),
             ..Manifest::new(Self::NAME)
         }
     }
 
-    /// The number of shards comes from the log.
+    /// Calls cannot be routed before the number of shards is known, which comes from the log.
     fn is_ready(&self) -> bool {
         !self.placement.places().is_empty() || self.log_disabled.is_some()
     }
@@ -841,7 +858,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
         self.concerns_owner |= !matches!(input, Input::Message { .. } | Input::Credit { .. });
         match input {
             Input::Started(start) => {
-                self.seat.expect(start.voters);
+                self.host_lease.expect(start.voters);
                 self.tick(cx);
             }
             Input::Message { from, head, body } if !from.node.is_client() => self.receive(from, head, &body, cx),
@@ -857,13 +874,13 @@ impl<A: Actor> NetComponent for ActorHost<A> {
                 if let Some(disabled) = event.get::<ReplicaDisabled>() {
                     self.log_disabled = Some(disabled.why.clone());
                 } else if event.get::<Leaving>().is_some() {
-                    self.seat.retire();
+                    self.host_lease.retire();
                 } else if let Some(disks) = event.get::<DisksFull>() {
                     self.owner.set_disks_full(disks.are_full);
                 } else if let Some(due) = event.get::<RoundDue>().filter(|_| self.is_hosted(cx)) {
-                    self.upkeep.check(due, cx);
+                    self.maintenance.check(due, cx);
                 } else if let Some(checked) = event.get::<RoundChecked>().filter(|_| self.is_hosted(cx)) {
-                    self.upkeep.end_round(checked, cx);
+                    self.maintenance.end_round(checked, cx);
                 }
             }
             Input::Stop => self.owner.close_all(),
@@ -873,7 +890,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
     }
 
     fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        self.check_seat(cx.now());
+        self.check_lease(cx.now());
         self.send_requests(cx);
         if std::mem::take(&mut self.concerns_owner) {
             self.run_owner(cx);
@@ -888,7 +905,8 @@ impl<A: Actor> NetComponent for ActorHost<A> {
 
     fn inspect(&self, into: &mut Inspection) {
         let [shards, live, handled, failed] = self.owner.counts();
-        let role = if self.seat.tenancy().is_some() { "yes" } else { self.seat.last_error().unwrap_or("no") };
+        let role =
+            if self.host_lease.joined().is_some() { "yes" } else { self.host_lease.last_error().unwrap_or("no") };
         into.row("is a host", role);
         into.row("hosts", self.placement.hosts().len());
         into.row("moving shards", self.placement.places().iter().filter(|it| it.owner != it.destination).count());

@@ -1,13 +1,17 @@
-//! The queries that actors send to a database. Each query is one transaction.
+//! The interface to a database: the queries that actors send, and their answers. Each query is one transaction.
+//!
+//! Beside the states, the database keeps a *binding* for each type of actors: which cluster owns the states, and the
+//! last [shipment](super::shipping) that they include.
 
 use super::shipping::{Head, Shipment, Timeline};
 use super::tasks::Boxed;
 use nodewright::{Bytes, CallError, NodeHandle};
 use std::sync::Arc;
 
-/// An answer takes states up to this size, and one more.
+/// The answer to [`Query::Load`] ends with the state that reaches this size.
 pub(super) const LOAD_BYTES: usize = 4 << 20;
-/// The same for a page of [`Query::Scan`], which takes only states that fit, or one larger state. It fits a command.
+/// The size limit of a page of [`Query::Scan`], so that the page fits into one command of the log. A single larger
+/// state makes a page by itself.
 pub(super) const PAGE_BYTES: usize = 512 << 10;
 
 /// The cluster that owns a type's states in the database, and its last shipment.
@@ -23,24 +27,25 @@ pub(super) enum Query {
     Bind(u64),
     /// Replaces the first binding by the second.
     Rebind(Option<Binding>, Binding),
-    /// Puts a restored or changed table into use although it has lost or gained states. Its head gets a new stamp.
+    /// Accepts a restored or edited table although it has lost or gained states. Its head gets a new stamp.
     AcceptCopy,
-    /// The answer has a row without key and state if the type has any state, also if it lacks its binding.
+    /// Asks whether the type has any state, even without a binding. If so, the answer has one empty row.
     AnyState,
-    /// Stores a shipment if the type has this binding, or the shipment's. The answer has a binding only then.
+    /// Stores a shipment if the type has this binding, or already has the shipment's head. Otherwise the answer has no
+    /// binding.
     Ship(Binding, Arc<Shipment>),
-    /// The answer has a row for each of the first keys.
+    /// Loads states. The answer may cover only the first keys: see [`LOAD_BYTES`].
     Load(Vec<String>),
-    /// The first states behind a key. Unless they are whole, they have only the bytes that tell their version.
+    /// Lists the states after a key. Without `is_whole`, each has only the bytes that tell its version.
     Scan { prefix: String, after: String, limit: usize, is_whole: bool },
 }
 
-/// Binding and rows are of one moment.
+/// The answer to a query. The binding and the rows come from one snapshot of the database.
 #[derive(Default, PartialEq, Debug)]
 pub(super) struct Rows {
     pub(super) binding: Option<Binding>,
     pub(super) rows: Vec<(String, Option<Bytes>)>,
-    /// That of the server which has answered, if it tells.
+    /// The timeline of the server that has answered, if the server reveals it.
     pub(super) timeline: Option<Timeline>,
 }
 
@@ -55,8 +60,8 @@ impl Rows {
 pub(super) struct Failure {
     pub(super) why: String,
     /// Whether only an operator can end the failure. Calls are then refused at once.
-    pub(super) is_lasting: bool,
-    /// Whether a load without one of its keys might succeed.
+    pub(super) is_permanent: bool,
+    /// Whether one damaged row may be the cause, so that a load without its key might succeed.
     pub(super) is_of_state: bool,
     pub(super) kind: FailureKind,
 }
@@ -72,19 +77,20 @@ pub(super) enum FailureKind {
 }
 
 impl Failure {
-    pub(super) fn passing(why: impl Into<String>) -> Self {
-        Failure { why: why.into(), is_lasting: false, is_of_state: false, kind: FailureKind::Other }
+    pub(super) fn transient(why: impl Into<String>) -> Self {
+        Failure { why: why.into(), is_permanent: false, is_of_state: false, kind: FailureKind::Other }
     }
 
-    pub(super) fn lasting(why: impl Into<String>) -> Self {
-        Failure { why: why.into(), is_lasting: true, is_of_state: false, kind: FailureKind::Other }
+    pub(super) fn permanent(why: impl Into<String>) -> Self {
+        Failure { why: why.into(), is_permanent: true, is_of_state: false, kind: FailureKind::Other }
     }
 }
 
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
-        // A failure becomes a refusal, so its text must not name another effect.
-        Failure::passing(match error {
+        // A failure is later reported as "not done". The full text of the error might say "outcome unknown", so take
+        // only its cause.
+        Failure::transient(match error {
             CallError::Refused(why) | CallError::Failed(why) | CallError::PeerGone(why) => why,
             CallError::Stopping => "the node is stopping".into(),
             _ => "the log has not answered in time: try again; it needs a majority of the voters".into(),
@@ -99,8 +105,8 @@ impl From<Failure> for CallError {
 }
 
 pub(super) trait Database: Send + Sync {
-    /// Runs a query for the type `actor`. After an error, it may still take effect. No server on a timeline before
-    /// `earliest` gets the query.
+    /// Runs a query for the type `actor`. After an error, the query may still take effect. A server whose timeline is
+    /// before `earliest` is a former primary, and must not get the query.
     fn run(
         &self,
         node: &NodeHandle,

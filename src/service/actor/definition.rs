@@ -1,15 +1,23 @@
 //! The trait that users implement, and the context of one message.
 
-use super::timer_message::{self, STORED_MESSAGE};
+use super::LOG;
+use super::stored_value::{self, STORED_MESSAGE};
 use super::wire::wide_hash;
-use nodewright::component::{Dependencies, Time};
+use nodewright::component::{Dependencies, Time, panic_text};
 use nodewright::machine::{IdempotencyKey, steady_fingerprint};
 use nodewright::{Encoding, EncodingError, NodeHandle};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
+use std::ops::{Deref, DerefMut};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
+
+const KEY_BYTES_MAX: usize = 512;
+pub(super) const NAME_BYTES_MAX: usize = 48;
+const PREFIX_BYTES: usize = 6;
 
 /// The state and the behaviour of one key.
 ///
@@ -52,25 +60,25 @@ pub trait Actor: Sized + Send + 'static {
 pub struct ActorContext<A: Actor> {
     key: Arc<str>,
     /// Identifies the message among those of this actor.
-    letter_id: u128,
+    local_id: u128,
     node: NodeHandle,
     dependencies: Arc<Dependencies>,
     deadline: Option<Time>,
-    wishes: Wishes<A::Message>,
+    effects: Effects<A::Message>,
 }
 
 /// The effects that a handler has asked for.
-pub(super) struct Wishes<M> {
+pub(super) struct Effects<M> {
     pub(super) failure: Option<String>,
     pub(super) forgets: bool,
-    pub(super) timers: Vec<TimerWish<M>>,
-    pub(super) sent: Vec<SendWish>,
+    pub(super) timers: Vec<TimerEffect<M>>,
+    pub(super) sent: Vec<SendEffect>,
 }
 
-/// `None` cancels the timer.
-type TimerWish<M> = (Arc<str>, Option<(Duration, M)>);
+/// The name of a timer, with its delay and its message. `None` cancels the timer.
+type TimerEffect<M> = (Arc<str>, Option<(Duration, M)>);
 /// The type and the key of the receiver, and its message with a hash of the content.
-pub(super) type SendWish = (&'static str, String, Result<(Vec<u8>, u64), EncodingError>);
+pub(super) type SendEffect = (&'static str, String, Result<(Vec<u8>, u64), EncodingError>);
 
 impl<A: Actor> ActorContext<A> {
     /// Returns the key of this actor.
@@ -129,7 +137,7 @@ impl<A: Actor> ActorContext<A> {
     /// - They fail in a handler that has blocked or was paused for 9 minutes, if its actor has moved.
     /// - In a task, they fail 9 minutes after the start of its handler.
     pub fn message_id(&self) -> IdempotencyKey {
-        message_id::<A>(&self.key, self.letter_id)
+        message_id::<A>(&self.key, self.local_id)
     }
 
     /// Returns an idempotency key for an effect outside the cluster, as a UUID. It is equal in all runs of this message,
@@ -168,10 +176,10 @@ impl<A: Actor> ActorContext<A> {
     ///   as is still free: at most half. From 3/8 on, or earlier beside other data, the handlers of calls and timers
     ///   fail if they send to this key. What their node still holds for the key counts, too.
     pub fn send<B: Actor>(&mut self, key: &str, message: B::Message) {
-        let body = timer_message::encode(B::ENCODING, STORED_MESSAGE, &message);
+        let body = stored_value::encode(B::ENCODING, STORED_MESSAGE, &message);
         // Equal messages can have different bytes: in a hash map, or with a fresh nonce.
         let body = body.and_then(|bytes| Ok((bytes, steady_fingerprint(&message)?)));
-        self.wishes.sent.push((B::NAME, key.into(), body));
+        self.effects.sent.push((B::NAME, key.into(), body));
     }
 
     /// Gives `message` to this actor once, no earlier than `after` from now. Replaces the actor's timer of that name.
@@ -200,8 +208,8 @@ impl<A: Actor> ActorContext<A> {
     ///
     /// Setting or running a timer takes time for each timer of its actor, so keep them below a thousand.
     pub fn set_named_timer(&mut self, name: &str, after: Duration, message: A::Message) {
-        self.wishes.timers.retain(|(other, _)| **other != *name);
-        self.wishes.timers.push((name.into(), Some((after, message))));
+        self.effects.timers.retain(|(other, _)| **other != *name);
+        self.effects.timers.push((name.into(), Some((after, message))));
     }
 
     /// Cancels a timer, if it is set. Its message is never handled.
@@ -211,15 +219,15 @@ impl<A: Actor> ActorContext<A> {
 
     /// As [`ActorContext::cancel_timer`], with a name that is made at run time.
     pub fn cancel_named_timer(&mut self, name: &str) {
-        self.wishes.timers.retain(|(other, _)| **other != *name);
-        self.wishes.timers.push((name.into(), None));
+        self.effects.timers.retain(|(other, _)| **other != *name);
+        self.effects.timers.push((name.into(), None));
     }
 
     /// Deletes the state after this message, and cancels all timers that were set so far. Stored messages stay.
     /// The next message starts a new actor.
     pub fn forget(&mut self) {
-        self.wishes.forgets = true;
-        self.wishes.timers.clear();
+        self.effects.forgets = true;
+        self.effects.timers.clear();
     }
 
     /// Lets this message fail when its handler returns: nothing is stored, and the actor restarts. A caller gets
@@ -228,22 +236,22 @@ impl<A: Actor> ActorContext<A> {
     /// Use this for a failure that will pass, such as a provider that is down. A stored message or a durable timer then
     /// runs again after a pause, by default for a day: see [`Actors::park_after`](super::Actors::park_after).
     pub fn fail(&mut self, why: impl fmt::Display) {
-        self.wishes.failure = Some(why.to_string());
+        self.effects.failure = Some(why.to_string());
     }
 
     pub(super) fn new(
         key: Arc<str>,
-        letter_id: u128,
+        local_id: u128,
         node: NodeHandle,
         dependencies: Arc<Dependencies>,
         deadline: Option<Time>,
     ) -> Self {
-        let wishes = Wishes { failure: None, forgets: false, timers: Vec::new(), sent: Vec::new() };
-        ActorContext { key, letter_id, node, dependencies, deadline, wishes }
+        let effects = Effects { failure: None, forgets: false, timers: Vec::new(), sent: Vec::new() };
+        ActorContext { key, local_id, node, dependencies, deadline, effects }
     }
 
-    pub(super) fn into_wishes(self) -> (u128, Wishes<A::Message>) {
-        (self.letter_id, self.wishes)
+    pub(super) fn into_effects(self) -> (u128, Effects<A::Message>) {
+        (self.local_id, self.effects)
     }
 }
 
@@ -253,14 +261,11 @@ impl<A: Actor> fmt::Debug for ActorContext<A> {
     }
 }
 
-pub(super) fn message_id<A: Actor>(key: &str, letter_id: u128) -> IdempotencyKey {
-    // A caller may use one idempotency key for several actors, and these may all call the same actor.
-    wide_hash(&[A::NAME.as_bytes(), key.as_bytes(), &letter_id.to_le_bytes()])
+pub(super) fn message_id<A: Actor>(key: &str, local_id: u128) -> IdempotencyKey {
+    // A caller may use one idempotency key for several actors, and these may all call the same third actor. Their calls
+    // must have different ids, so the id includes the type and the key.
+    wide_hash(&[A::NAME.as_bytes(), key.as_bytes(), &local_id.to_le_bytes()])
 }
-
-const KEY_BYTES_MAX: usize = 512;
-pub(super) const NAME_BYTES_MAX: usize = 48;
-const PREFIX_BYTES: usize = 6;
 
 pub(super) fn check_key(key: &str) -> Result<(), String> {
     match key.len() {
@@ -276,6 +281,7 @@ pub(super) trait FullName: Actor {
 
 impl<A: Actor> FullName for A {}
 
+/// Removes the spaces that [`padded`] has added.
 pub(super) const fn trimmed(padded: &'static [u8]) -> &'static str {
     match str::from_utf8(padded.trim_ascii_end()) {
         Ok(name) => name,
@@ -283,6 +289,7 @@ pub(super) const fn trimmed(padded: &'static [u8]) -> &'static str {
     }
 }
 
+/// Joins two names at compile time. The array needs a fixed length, so it is filled up with spaces.
 pub(super) const fn padded(prefix: &str, name: &str) -> [u8; PREFIX_BYTES + NAME_BYTES_MAX] {
     let mut bytes = [b' '; PREFIX_BYTES + NAME_BYTES_MAX];
     let mut at = 0;
@@ -291,4 +298,57 @@ pub(super) const fn padded(prefix: &str, name: &str) -> [u8; PREFIX_BYTES + NAME
         at += 1;
     }
     bytes
+}
+
+/// An actor that is safe to drop anywhere: in the component, or while its handler's panic unwinds.
+///
+/// Its destructor runs inside the Tokio runtime in which the actor was created, because pooled connections spawn a task
+/// when they are dropped. A panic of the destructor is logged, and does not reach the node.
+pub(super) struct Contained<A>(Option<Box<(A, Option<Handle>)>>);
+
+impl<A> Contained<A> {
+    pub(super) fn new(actor: A) -> Self {
+        Contained(Some(Box::new((actor, Handle::try_current().ok()))))
+    }
+}
+
+impl<A> Deref for Contained<A> {
+    type Target = A;
+
+    fn deref(&self) -> &A {
+        &self.0.as_ref().expect("only `drop` takes the actor").0
+    }
+}
+
+impl<A> DerefMut for Contained<A> {
+    fn deref_mut(&mut self) -> &mut A {
+        &mut self.0.as_mut().expect("only `drop` takes the actor").0
+    }
+}
+
+impl<A: Serialize> Serialize for Contained<A> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        A::serialize(self, serializer)
+    }
+}
+
+/// Encoding a state decodes a copy as a check, and drops it. That copy must be contained too.
+impl<'de, A: Deserialize<'de>> Deserialize<'de> for Contained<A> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        A::deserialize(deserializer).map(Contained::new)
+    }
+}
+
+impl<A> Drop for Contained<A> {
+    fn drop(&mut self) {
+        let Some(mut boxed) = self.0.take() else { return };
+        let runtime: Option<Handle> = boxed.1.take();
+        let in_runtime = || {
+            let _entered = runtime.as_ref().map(Handle::enter);
+            drop(boxed);
+        };
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(in_runtime)) {
+            log::warn!(target: LOG, "an actor {} has panicked in `drop`, without any effect: {}", std::any::type_name::<A>(), panic_text(&*panic));
+        }
+    }
 }

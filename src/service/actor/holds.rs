@@ -1,26 +1,32 @@
-//! Keeps the idempotency keys of a handler's calls while that handler can run again. This is replicated state, so no
-//! rule here may ever change.
+//! Keeps the idempotency keys of a handler's calls for as long as that handler can run again. This is replicated state,
+//! so no rule here may ever change.
 //!
-//! A key is *held* by each type of actors in the chain of handlers that has led to its call. A hold expires after a number
-//! of *rounds*. A round lasts at least a minute, and cannot end while the calling or the called type lacks a host or its
-//! database. A retry needs each type of the chain, so rounds stop counting for a key when another of its holders has ended
-//! none for two rounds. A timer's hold is renewed as long as the timer is stored. So neither a long outage nor a wrong wall
-//! clock can make a hold expire.
+//! Suppose that a timer of an `Order` asks a `Stock` with a key, and its host crashes before the result is stored. The
+//! timer runs again, perhaps after an outage of days, and `Stock` must still know the key. A fixed lifetime cannot
+//! guarantee that.
+//!
+//! So the key is *held* by each type in the chain of handlers that has led to the call. A hold expires after a number
+//! of *rounds*. A round lasts at least a minute, and cannot end while the calling or the called type lacks a host or
+//! its database. A retry needs each type of the chain, so a key also stops ageing when another of its holders has ended
+//! no round for two rounds. The hold of a timer is renewed as long as the timer is stored. Thus neither a long outage
+//! nor a wrong wall clock can make a hold expire.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The first round may be nearly over. The other ten outlast each call that a former run of the handler has left open.
+/// The rounds that a hold lasts. The first may be nearly over when the hold begins. The other ten outlast any call that
+/// an earlier run of the handler has left open.
 const ROUNDS: u64 = 11;
-/// A call of a timer may stay open for 10 minutes after the timer has ended, and its handler may call for 10 more.
+/// The rounds that a key is still held after its timer has gone. A call of the timer may stay open for 10 more minutes,
+/// and the called handler may make calls for another 10.
 const ROUNDS_AFTER_TIMER: u64 = 20;
-/// Counted for each hold.
+/// What each hold counts against `stored_bytes`.
 pub(super) const HOLD_BYTES: u64 = 48;
 
 /// An idempotency key, with the hash of the actor's key.
 pub(super) type ScopedKey = (u64, u128);
 
-/// One reason why a call may come again.
+/// One reason why a call may be repeated.
 #[derive(Serialize, Deserialize, Clone, Copy)]
 pub struct Hold<Minutes = u32> {
     /// The hash of the name of the type whose handler may run again.
@@ -40,21 +46,22 @@ pub struct Round {
     pub timers: BTreeSet<u64>,
 }
 
-/// Leaves the timers out, because recordings show each event.
+/// Omits the timers, because each event that carries a round is printed into traces.
 impl std::fmt::Debug for Round {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "round {} of {:x} with {} timers", self.number, self.holder, self.timers.len())
     }
 }
 
-/// A holder stays when it has no keys, so that the number of a round never returns.
+/// The holds of one type, by holder. A holder without keys is kept, so that the number of its round never repeats.
 #[derive(Serialize, Deserialize, Default)]
 pub(super) struct Holds(BTreeMap<u64, Holder>);
 
 #[derive(Serialize, Deserialize, Default)]
 struct Holder {
     round: u64,
-    /// How many rounds of all holders had ended when the last round began, and when the present one did.
+    /// A logical clock: how many rounds all holders together had ended when this holder's previous round began, and
+    /// when its current one began.
     #[serde(default)]
     began_after: (u64, u64),
     /// For each key and timer, the last round of the hold.

@@ -1,11 +1,17 @@
-//! The stored messages that wait for the actors of this node.
+//! The stored messages that wait for the actors of this node, and the space that they may take.
 //!
-//! An actor's mailbox gets one at a time. So a message that fails holds up only the later ones for its own key.
+//! An actor's mailbox gets one stored message at a time. So a message that fails blocks only the later ones for the
+//! same key.
+//!
+//! **Space.** The messages of a sending shard arrive in one order for all keys, so refusing those for one key would
+//! block the others. Therefore a key with a *backlog* does not count against the space that all keys share, and may
+//! take as much of the budget as is still free. Its senders learn its *allowance*: how many more bytes it can take,
+//! with a margin. A sender that holds so many bytes for the key treats it as *full*, and lets the handlers fail that
+//! send to it.
 
-use super::mail::{MailChange, Number, Received, StoredMessage, Stream};
+use super::ledger::{MailChange, Number, Received, StoredMessage, Stream};
 use super::retries::{Cause, Retries};
 use super::settings::Limits;
-use super::shares::{Name, Shares};
 use super::wire::hash;
 use nodewright::component::Time;
 use serde::{Deserialize, Serialize};
@@ -14,12 +20,18 @@ use std::sync::Arc;
 
 /// The cause of a parked message is cut to this length.
 const WHY_BYTES_MAX: usize = 1 << 10;
-/// Further messages wait for these. So their handlers leave room among the open calls of the node.
+/// Maximum number of stored messages in mailboxes at once. Their handlers may make calls, and must not use up the
+/// node's limit of open calls.
 const RUNNING_MAX: usize = 1 << 13;
+/// A key has a backlog if its messages take more than the shared space divided by this number.
+const BACKLOGS_PER_ROOM: u64 = 16;
 
-/// Messages for one shard. A run's messages for that shard are never split between two parcels.
+/// A shard, and the key of an actor.
+pub(super) type Name = (u16, Arc<str>);
+
+/// Stored messages on their way to one receiving shard.
 #[derive(Serialize, Deserialize)]
-pub struct Parcel {
+pub struct MessageBatch {
     pub from_type: String,
     /// Each with its sending shard.
     pub messages: Vec<(u16, Number, StoredMessage)>,
@@ -44,8 +56,10 @@ pub(super) struct Inbox {
     /// The queues whose first message is in no mailbox.
     due: BTreeSet<(Time, Name)>,
     shares: Shares,
-    /// By shard and id. Two messages have one id if an idempotency key was used again after its end.
+    /// By shard, id and number. Two messages can have the same id if an idempotency key was reused after it had
+    /// expired.
     parked: BTreeMap<(u16, u128, Number), Received>,
+    /// For each receiving shard and stream, the highest number received so far.
     marks: BTreeMap<(u16, Stream), Number>,
     numbered: u64,
 }
@@ -56,18 +70,18 @@ impl Inbox {
         Inbox { limits, queues, due, shares: Shares::new(limits.stored_bytes), parked, marks, numbered: 0 }
     }
 
-    /// Returns whether all new messages of a parcel find room. `stored_bytes` is the used budget.
-    pub(super) fn has_room(&self, shard: u16, parcel: &Parcel, stored_bytes: u64) -> bool {
-        let sender = hash(parcel.from_type.as_bytes());
-        parcel.messages.iter().all(|(source, number, message)| {
+    /// Returns whether there is space for all new messages of a batch. `stored_bytes` is the used part of the budget.
+    pub(super) fn has_room(&self, shard: u16, batch: &MessageBatch, stored_bytes: u64) -> bool {
+        let sender = hash(batch.from_type.as_bytes());
+        batch.messages.iter().all(|(source, number, message)| {
             self.shares.has_room(shard, &message.to, stored_bytes)
                 || *number <= self.marks.get(&(shard, (sender, *source))).copied().unwrap_or_default()
         })
     }
 
-    /// Returns the [allowance](Shares::allowance) of each key of a parcel that has a backlog.
-    pub(super) fn allowances(&self, shard: u16, parcel: &Parcel, stored_bytes: u64) -> BTreeMap<String, u64> {
-        let keys = parcel.messages.iter().map(|(.., message)| &message.to);
+    /// Returns the [allowance](Shares::allowance) of each key in a batch that has a backlog.
+    pub(super) fn allowances(&self, shard: u16, batch: &MessageBatch, stored_bytes: u64) -> BTreeMap<String, u64> {
+        let keys = batch.messages.iter().map(|(.., message)| &message.to);
         let allowances = keys.filter_map(|key| Some((key, self.shares.allowance(shard, key, stored_bytes)?)));
         allowances.map(|(key, bytes)| (key.clone(), bytes)).collect()
     }
@@ -115,8 +129,13 @@ impl Inbox {
         self.marks.extract_if((shard, (0, 0))..(shard + 1, (0, 0)), |_, _| true).for_each(drop);
     }
 
-    /// Returns the changes that store the new messages of a parcel.
-    pub(super) fn accept(&mut self, shard: u16, epoch: u64, Parcel { from_type, messages }: Parcel) -> Vec<MailChange> {
+    /// Returns the changes that store the new messages of a batch. Duplicates are skipped.
+    pub(super) fn accept(
+        &mut self,
+        shard: u16,
+        epoch: u64,
+        MessageBatch { from_type, messages }: MessageBatch,
+    ) -> Vec<MailChange> {
         let (sender, mut changes, mut moved) = (hash(from_type.as_bytes()), Vec::new(), BTreeMap::new());
         for (source, number, message) in messages {
             let mark = self.marks.entry((shard, (sender, source))).or_default();
@@ -130,7 +149,8 @@ impl Inbox {
         changes
     }
 
-    /// Returns the changes that drop a parked message, or put it behind the waiting ones. Empty if it is not parked.
+    /// Returns the changes that drop a parked message, or with `retries` queue it again after the waiting ones. Empty
+    /// if it is not parked.
     pub(super) fn unpark(&mut self, shard: u16, epoch: u64, id: u128, retries: bool) -> Vec<MailChange> {
         let with_id = (shard, id, (0, 0))..=(shard, id, (u64::MAX, u64::MAX));
         let Some(((_, _, number), received)) = self.parked.extract_if(with_id, |_, _| true).next() else {
@@ -140,7 +160,8 @@ impl Inbox {
         again.into_iter().chain([MailChange::Remove(number)]).collect()
     }
 
-    /// Counts the message at once, so that a burst of parcels cannot pass the limits before it is stored.
+    /// Returns the change that stores a message. The message counts against the limits at once, so that a burst of
+    /// batches cannot exceed them before it is stored.
     fn keep(&mut self, shard: u16, epoch: u64, received: Received) -> MailChange {
         self.shares.add((shard, received.message.to.as_str().into()), received.bytes());
         MailChange::Keep(self.next_number(epoch), received)
@@ -151,7 +172,7 @@ impl Inbox {
         (epoch, self.numbered)
     }
 
-    /// Keeps a message aside, and returns it as it must be stored.
+    /// Parks a message, and returns it as it must be stored.
     pub(super) fn park(&mut self, shard: u16, number: Number, received: Received, why: &str) -> Received {
         let parked = Received { parked: Some(why[..why.floor_char_boundary(WHY_BYTES_MAX)].to_owned()), ..received };
         self.parked.insert((shard, parked.message.parked_id(), number), parked.clone());
@@ -165,7 +186,7 @@ impl Inbox {
         Some((*at, name.0, *number, &received.message))
     }
 
-    /// The message of [`Inbox::next`] is in its mailbox. Its end goes to [`Inbox::ended`].
+    /// Notes that the message of [`Inbox::next`] is now in its mailbox. Its outcome goes to [`Inbox::ended`].
     pub(super) fn begin_next(&mut self) {
         self.due.pop_first();
     }
@@ -177,7 +198,8 @@ impl Inbox {
         }
     }
 
-    /// Lets the next message of an actor follow, or the same one again. Returns a message that is parked now.
+    /// Takes the outcome of an actor's first message, and schedules the next one or a retry. Returns the message if it
+    /// is now parked.
     pub(super) fn ended(&mut self, name: Name, attempt: Attempt, now: Time) -> Option<(Number, Received)> {
         let queue = self.queues.get_mut(&name)?;
         if let Attempt::Failed(_, cause) = attempt
@@ -197,6 +219,76 @@ impl Inbox {
         }
         let Attempt::Failed(why, _) = attempt else { return None };
         Some((number, self.park(name.0, number, received, &why)))
+    }
+}
+
+/// Divides the space for waiting stored messages among the keys of one host.
+struct Shares {
+    budget: u64,
+    /// The size of each key's messages, including those that are not stored yet.
+    loads: BTreeMap<Name, u64>,
+    /// The sums of the loads that are no backlog, and of the backlogs.
+    sums: [u64; 2],
+}
+
+impl Shares {
+    fn new(budget: u64) -> Self {
+        Shares { budget, loads: BTreeMap::new(), sums: [0; 2] }
+    }
+
+    /// Returns the space that the keys without a backlog share.
+    fn room(&self) -> u64 {
+        self.budget / 4
+    }
+
+    fn is_backlog(&self, load: u64) -> bool {
+        load > self.room() / BACKLOGS_PER_ROOM
+    }
+
+    fn add(&mut self, name: Name, bytes: usize) {
+        self.change(name, |load| load + bytes as u64);
+    }
+
+    fn remove(&mut self, name: Name, bytes: usize) {
+        self.change(name, |load| load - bytes as u64);
+    }
+
+    fn close(&mut self, shard: u16) {
+        let names = self.loads.range((shard, Arc::default())..(shard + 1, Arc::default())).map(|(name, _)| name);
+        Vec::from_iter(names.cloned()).into_iter().for_each(|name| self.change(name, |_| 0));
+    }
+
+    fn change(&mut self, name: Name, change: impl FnOnce(u64) -> u64) {
+        let before: u64 = self.loads.remove(&name).unwrap_or(0);
+        let after: u64 = change(before);
+        self.sums[usize::from(self.is_backlog(before))] -= before;
+        self.sums[usize::from(self.is_backlog(after))] += after;
+        self.loads.extend((after > 0).then_some((name, after)));
+    }
+
+    fn backlog(&self, shard: u16, key: &str) -> Option<u64> {
+        self.loads.get(&(shard, Arc::from(key))).copied().filter(|load| self.is_backlog(*load))
+    }
+
+    /// Returns whether a further message for a key finds room. `stored_bytes` is the used budget.
+    fn has_room(&self, shard: u16, key: &str, stored_bytes: u64) -> bool {
+        self.sums[0] + self.sums[1] <= self.room()
+            || match self.backlog(shard, key) {
+                Some(load) => load < self.budget.saturating_sub(stored_bytes),
+                None => self.sums[0] <= self.room(),
+            }
+    }
+
+    /// Returns how many more bytes the senders of a key may hold for it, or `None` if the key has no backlog.
+    fn allowance(&self, shard: u16, key: &str, stored_bytes: u64) -> Option<u64> {
+        let load: u64 = self.backlog(shard, key)?;
+        let waiting: u64 = self.sums[0] + self.sums[1];
+        // `stored_bytes` is updated only once in a tick, so it can miss a whole burst.
+        let free: u64 = (self.budget - self.room()).saturating_sub(stored_bytes.max(waiting));
+        let shared: u64 = (self.room() / 2 + 1).saturating_sub(waiting);
+        // The load may grow until it equals the free space. Each further byte raises the one and lowers the other, so
+        // half of the difference remains.
+        Some(free.saturating_sub(load).div_ceil(2).max(shared))
     }
 }
 
@@ -230,5 +322,27 @@ mod tests {
         assert!(matches!(inbox.unpark(0, 1, 7, false)[..], [MailChange::Remove((1, 1))]));
         assert!(matches!(inbox.unpark(0, 1, 7, false)[..], [MailChange::Remove((1, 2))]));
         assert!(inbox.unpark(0, 1, 7, false).is_empty());
+    }
+
+    #[test]
+    fn backlogs_are_full_before_they_are_refused_and_leave_room_for_other_keys() {
+        let (mut shares, mut stored) = (Shares::new(6400), 0);
+        let mut sizes = Vec::new();
+        for key in ["a", "b", "c"] {
+            let (before, mut full_at) = (stored, None);
+            while shares.has_room(0, key, stored) {
+                full_at = full_at.or((shares.allowance(0, key, stored) == Some(0)).then_some(stored - before));
+                shares.add((0, key.into()), 100);
+                stored += 100;
+            }
+            sizes.push((full_at, stored - before));
+            assert!(shares.has_room(0, "other", stored) && shares.allowance(0, "other", stored).is_none());
+        }
+        assert_eq!(sizes, [(Some(2400), 3200), (Some(800), 1600), (Some(200), 800)]);
+        (0..17).for_each(|key| shares.add((1, key.to_string().into()), 100));
+        assert!(!shares.has_room(0, "other", stored), "many small loads fill the room");
+        shares.close(1);
+        shares.remove((0, "c".into()), 700);
+        assert_eq!(shares.sums, [100, 4800]);
     }
 }

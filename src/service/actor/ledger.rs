@@ -1,12 +1,15 @@
-//! What durable actors have stored. This is replicated state, so no rule here may ever change.
+//! What durable actors have stored: states, timers, stored messages, and receipts of calls. This is replicated state,
+//! so no rule here may ever change.
+//!
+//! A *receipt* keeps the answer to a call that may be repeated. It is filed under the call's idempotency key, or under
+//! its sender and number. A sender's *floor* is its lowest open number, so the receipts below it can go.
 
 use super::database::PAGE_BYTES;
+use super::encoding::split_version;
 use super::holds::{Hold, Holds, Round, ScopedKey};
-use super::mail::{Mail, MailChange, Received};
 use super::placement::shard_of;
 use super::shipping::{Phase, Shipping, ShippingStep};
-use super::versions;
-use super::wire::hash;
+use super::wire::{hash, wide_hash};
 use nodewright::Bytes;
 use nodewright::id::Incarnation;
 use serde::{Deserialize, Serialize};
@@ -19,18 +22,21 @@ use std::ops::Bound;
 pub(super) const KEY_LIFE_MS: u64 = 600_000;
 /// How long the outcomes of a silent sender are kept. A call lasts 10 minutes at most; the rest is for wrong clocks.
 const SENDER_LIFE_MS: u64 = 3_600_000;
-/// The same where a jump of the time does not count.
+/// The same from level 3 on, where outages and jumps of the clock are not counted.
 const SENDER_RUNNING_LIFE_MS: u64 = 900_000;
 const EXPIRY_EVERY_MS: u64 = 60_000;
-/// From level 3 on, hosts write each minute while there are receipts. So a longer gap is an outage.
+/// From level 3 on, the hosts write at least once a minute while there are receipts. So a longer gap between two writes
+/// is an outage.
 const GAP_MAX_MS: u64 = 2 * EXPIRY_EVERY_MS;
-/// Counted for each receipt of a sender, beside its answer.
+/// What each receipt of a sender counts against the budget, in addition to its answer.
 const RECEIPT_BYTES: u64 = 32;
-/// Counted for each record, beside its names and its content.
+/// What each record counts against the budget, in addition to its names and its content.
 pub(super) const RECORD_BYTES: u64 = 96;
 /// A shipment ends with the state that reaches one of these limits.
 const SHIPMENT_STATES: usize = 4000;
 const SHIPMENT_BYTES: usize = 4 << 20;
+/// What each stored message counts against the budget, in addition to its keys and its content.
+pub(super) const MESSAGE_BYTES: usize = 192;
 
 #[derive(Serialize, Deserialize, Clone)]
 pub struct StoredTimer {
@@ -46,6 +52,85 @@ pub struct Receipt {
     /// A hash of the actor's key. With an idempotency key, a fingerprint of the message.
     pub about: u64,
     pub answer: Bytes,
+}
+
+/// The number of a stored message: an epoch, and a count within it. Epochs only rise, so a new owner can count from 1,
+/// and no counter is stored.
+pub type Number = (u64, u64);
+
+/// The hash of the sending type's name, and the sending shard.
+pub type Stream = (u64, u16);
+
+#[derive(Serialize, Deserialize, Clone)]
+pub struct StoredMessage {
+    pub id: u128,
+    /// The keys of the two actors. `from` is empty in a timer that was parked.
+    pub from: String,
+    pub to: String,
+    pub body: Bytes,
+}
+
+impl StoredMessage {
+    /// Returns the id by which an operator names this message while it is parked.
+    ///
+    /// A parked timer keeps its own id, so that its handler gets the same `message_id` after a retry. But the timers of
+    /// several actors have one id if a caller has used one idempotency key for all of them.
+    pub(super) fn parked_id(&self) -> u128 {
+        if self.from.is_empty() { wide_hash(&[&self.id.to_le_bytes(), self.to.as_bytes()]) } else { self.id }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        MESSAGE_BYTES + self.from.len() + self.to.len() + self.body.len()
+    }
+}
+
+#[derive(Serialize, Deserialize, Clone)]
+pub struct Received {
+    pub from_type: String,
+    pub message: StoredMessage,
+    /// The cause of the last failure, if the message is parked.
+    pub parked: Option<String>,
+}
+
+impl Received {
+    pub(super) fn bytes(&self) -> usize {
+        self.message.bytes() + self.parked.as_ref().map_or(0, String::len)
+    }
+}
+
+/// A change to the stored messages of one shard. A message takes four writes:
+///
+/// ```text
+///   sender's write       receiver's write          sender's write     handler's write
+///   state + Send   --->  Keep + Mark        --->   Confirm            state + Remove
+/// ```
+///
+/// The messages of one shard to one type form a *stream*, in the order of their numbers. A delivery always begins at
+/// the first unconfirmed message. So a receiver has all messages up to its *mark*, the highest number that it has
+/// received, and drops duplicates by that. Marks never expire.
+#[derive(Serialize, Deserialize, Clone)]
+pub enum MailChange {
+    /// At the sender: adds a message for the named type.
+    Send(String, Number, StoredMessage),
+    /// At the sender: the named type has stored all messages up to this number.
+    Confirm(String, Number),
+    /// At the receiver: raises the mark of a stream.
+    Mark(Stream, Number),
+    /// At the receiver: adds a message, or replaces it when it is parked.
+    Keep(Number, Received),
+    /// At the receiver: the message is handled or dropped.
+    Remove(Number),
+}
+
+impl MailChange {
+    /// Returns an upper bound of the encoded size.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            MailChange::Send(.., message) => message.bytes(),
+            MailChange::Keep(_, received) => received.bytes(),
+            MailChange::Confirm(..) | MailChange::Mark(..) | MailChange::Remove(_) => MESSAGE_BYTES / 2,
+        }
+    }
 }
 
 /// The changes of one shard in one command.
@@ -66,7 +151,8 @@ pub struct ShardWrite {
 #[derive(Serialize, Deserialize, Default)]
 pub struct Supplement {
     pub holds: Vec<(ScopedKey, Hold)>,
-    /// These actors lose all timers before they get those of the write. Their names might not fit a command.
+    /// These actors lose all their timers before the timers of the write are set. A list of the timers' names might not
+    /// fit into a command.
     pub cleared: BTreeSet<String>,
     pub mail: Vec<MailChange>,
 }
@@ -75,6 +161,7 @@ pub type WholeWrite = (ShardWrite, Supplement);
 /// The write of [`Command::StoreHeld`](super::registry::Command::StoreHeld).
 pub type HeldWrite = (ShardWrite, Vec<(ScopedKey, Hold<u8>)>);
 
+/// Converts a write of [`Command::StoreHeld`](super::registry::Command::StoreHeld) to the current form.
 pub(super) fn widened((write, holds): HeldWrite) -> WholeWrite {
     let wide = |Hold { holder, timer, minutes }: Hold<u8>| Hold { holder, timer, minutes: u32::from(minutes) };
     (write, Supplement { holds: holds.into_iter().map(|(key, it)| (key, wide(it))).collect(), ..Supplement::default() })
@@ -87,7 +174,7 @@ pub(super) enum Found {
     InDatabase,
 }
 
-/// What the ledger contains, in sums.
+/// A summary of the ledger, which each node polls.
 pub(super) struct Usage {
     /// The size of all states, timers, stored messages, idempotency keys and holds.
     pub(super) bytes: u64,
@@ -109,11 +196,11 @@ pub(super) struct Usage {
     pub(super) paused_until_ms: u64,
 }
 
-/// What a new owner needs at once. The states are read one by one.
+/// What a new owner reads when it opens a shard. States are loaded later, when their actors get a message.
 #[derive(Serialize, Deserialize, Clone, Default)]
 pub(super) struct Handover {
     pub(super) timers: BTreeMap<(String, String), StoredTimer>,
-    /// Each with the time of its last change.
+    /// For each sender: the time of its last change, and its receipts by number.
     pub(super) senders: BTreeMap<Incarnation, (u64, BTreeMap<u64, Receipt>)>,
     pub(super) keyed: BTreeMap<ScopedKey, (u64, Receipt)>,
     /// Unused below level 3, so that those snapshots keep their bytes.
@@ -121,11 +208,62 @@ pub(super) struct Handover {
     pub(super) mail: Mail,
 }
 
+/// The stored messages of one shard.
+#[derive(Serialize, Deserialize, Clone, Default)]
+pub(super) struct Mail {
+    sent: BTreeMap<String, BTreeMap<Number, StoredMessage>>,
+    received: BTreeMap<Number, Received>,
+    marks: BTreeMap<Stream, Number>,
+}
+
+impl Mail {
+    pub(super) fn is_unused(&self) -> bool {
+        self.sent.is_empty() && self.received.is_empty() && self.marks.is_empty()
+    }
+
+    pub(super) fn received(&self) -> impl Iterator<Item = &Received> {
+        self.received.values()
+    }
+
+    /// Returns the changes that would build this mail, with the messages in their order.
+    pub(super) fn into_changes(self) -> impl Iterator<Item = MailChange> {
+        let sent = self.sent.into_iter().flat_map(|(to_type, messages)| {
+            messages.into_iter().map(move |(number, message)| MailChange::Send(to_type.clone(), number, message))
+        });
+        let marks = self.marks.into_iter().map(|(stream, number)| MailChange::Mark(stream, number));
+        sent.chain(marks).chain(self.received.into_iter().map(|(number, it)| MailChange::Keep(number, it)))
+    }
+
+    /// Applies a change, and keeps the sum of the messages' sizes.
+    pub(super) fn apply(&mut self, change: MailChange, sum: &mut u64) {
+        let (added, freed) = match change {
+            MailChange::Send(to_type, number, message) => {
+                (message.bytes(), self.sent.entry(to_type).or_default().insert(number, message).map(|it| it.bytes()))
+            }
+            MailChange::Confirm(to_type, last) => {
+                let confirmed = |all: &mut BTreeMap<Number, StoredMessage>| {
+                    all.extract_if(..=last, |_, _| true).map(|(_, message)| message.bytes()).sum()
+                };
+                let freed = self.sent.get_mut(&to_type).map(confirmed);
+                self.sent.retain(|_, messages| !messages.is_empty());
+                (0, freed)
+            }
+            MailChange::Mark(stream, number) => {
+                self.marks.insert(stream, number);
+                (0, None)
+            }
+            MailChange::Keep(number, it) => (it.bytes(), self.received.insert(number, it).map(|it| it.bytes())),
+            MailChange::Remove(number) => (0, self.received.remove(&number).map(|it| it.bytes())),
+        };
+        *sum = *sum + added as u64 - freed.unwrap_or(0) as u64;
+    }
+}
+
 #[derive(Serialize, Deserialize, Default)]
 struct StoredShard {
     /// The epoch and the number of the last write.
     last: (u64, u64),
-    /// Empty bytes hide an older state in the shipment or the database.
+    /// Empty bytes are a tombstone, which hides an older state in the shipment or the database.
     states: BTreeMap<String, Bytes>,
     handover: Handover,
     /// The size of the senders' receipts, unless they have changed since it was read.
@@ -182,7 +320,7 @@ impl Ledger {
         &self.holds
     }
 
-    /// Returns those of the [timers of holds](Hold::timer) that are stored.
+    /// Returns the ids in `wanted` that belong to a stored timer or message. See [`Hold::timer`].
     pub(super) fn stored_timers(&self, wanted: &BTreeSet<u64>) -> BTreeSet<u64> {
         if wanted.is_empty() {
             return BTreeSet::new();
@@ -213,7 +351,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the first `limit` keys that begin with `prefix` and follow `after`. Each has its version, unless it is deleted.
+    /// Returns the first `limit` keys that begin with `prefix` and follow `after`, each with the version of its state,
+    /// or `None` for a tombstone.
     pub(super) fn keys(&self, prefix: &str, after: &str, limit: usize) -> BTreeMap<String, Option<u16>> {
         let from = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
         let mut first = BTreeMap::<&String, &Bytes>::new();
@@ -229,7 +368,7 @@ impl Ledger {
                 }
             }
         }
-        first.into_iter().map(|(key, it)| (key.clone(), (!it.is_empty()).then(|| versions::split(it).0))).collect()
+        first.into_iter().map(|(key, it)| (key.clone(), (!it.is_empty()).then(|| split_version(it).0))).collect()
     }
 
     /// Returns the first parked messages whose ids follow `after`.
@@ -286,7 +425,7 @@ impl Ledger {
 
     /// Applies a step between the log and the database. `stamp` names a new shipment.
     pub(super) fn ship(&mut self, step: ShippingStep, shards: usize, stamp: u64, now_ms: u64) {
-        self.shipping.turn(&step, now_ms);
+        self.shipping.apply(&step, now_ms);
         match step {
             ShippingStep::Pack if self.shipping.may_pack() => self.pack(stamp),
             ShippingStep::Confirm(head) => {
@@ -302,7 +441,7 @@ impl Ledger {
 
     fn pack(&mut self, stamp: u64) {
         let (mut packed, mut bytes) = (BTreeMap::new(), 0);
-        // Each state of a busy type gets its turn, because the first shard changes.
+        // A shipment may not take all states. Starting at a different shard each time keeps any from starving.
         let mut shards = Vec::from_iter(self.shards.values_mut());
         let first = stamp.checked_rem(shards.len() as u64).unwrap_or(0);
         shards.rotate_left(first as usize);
@@ -320,7 +459,8 @@ impl Ledger {
         }
     }
 
-    /// Adds the states of the database that nothing hides. After the last page, deletions have nothing left to hide.
+    /// Adds a page of states from the database, except where the log has a newer state or a tombstone. An empty page is
+    /// the last one, after which the tombstones can go.
     fn import(&mut self, states: Vec<(String, Bytes)>, shards: usize) {
         for shard in self.shards.values_mut().filter(|_| states.is_empty()) {
             let deletions = shard.states.extract_if(.., |_, state| state.is_empty());
@@ -349,7 +489,8 @@ impl Ledger {
         }
     }
 
-    /// Drops the receipts that no call can ask for any more. Nobody could retry during an outage, so it does not count.
+    /// Drops the receipts that no call can ask for any more. Nobody can retry during an outage, so that time does not
+    /// age them.
     pub(super) fn expire(&mut self, now_ms: u64) {
         if let Some(outage_ms) = now_ms.checked_sub(self.expired_at_ms + GAP_MAX_MS) {
             for StoredShard { handover, .. } in self.shards.values_mut() {

@@ -4,89 +4,89 @@
 //! [`ActorHandle`]. [The guide](nodewright::guide::actors) has a complete program, the guarantees and the limits. Needs the
 //! feature `actors`.
 
-// This module uses only the public API of the crate.
+// The idea. A hash divides the keys into *shards*. The *registry*, a state machine on the replicated log, gives
+// each shard an *owner* among the hosts, and a new *epoch* at each change of owner. A caller sends its request to the
+// owner, which runs the actor's handler and, for a durable actor, stores the result in the registry's *ledger*.
 //
-//   handle -> sender -- requests -> arrivals -> owner -> shard -> pool -> turn (the user's code)
-//                ^                                |
-//                +---------- responses -----------+<- storage <-> registry (placement, ledger) <- seat, upkeep
+// The guarantee. Each key of a durable type is linearizable. The ledger accepts a change only with the shard's
+// current epoch, and the owner answers only after that. So safety depends on no clock: leases only decide when the
+// shards of a silent host move. The state of an actor that is not durable is lost when it leaves memory, and each of
+// its messages is handled at most once.
 //
-// A hash divides the keys into shards. The registry, a state machine on the log, gives each shard an owner and an epoch.
-// The ledger stores a change only with the shard's present epoch, and a durable actor answers only after that. So the
-// safety of durable actors depends on no clock. Leases only decide when the shards of a silent host move.
+// The way of a call. A *turn* is one run of an actor on a thread, for one message or a few.
 //
-// While a handler waits, `suspended` keeps its turn. `waking` tells when the turn must go back to the pool.
+// ```text
+//   handle -> sender --requests--> arrivals -> owner -> shard -> pool -> turn (the user's code)
+//               ^                                |
+//               +-----------responses------------+-- commit_queue <-> registry (placement, ledger)
+// ```
 //
-// A call has one effect because `memory` recognises its repetition. For the calls of a handler that may run again,
-// `origin` names that handler, `holds` keeps their idempotency keys, and `upkeep` lets them go.
+// | part | files |
+// |---|---|
+// | the public API | `definition` (the trait), `settings`, `handle`, `store` |
+// | joining a node | `setup`; `component` connects all parts; `admin` serves the CLI and the page; `health` |
+// | replicated state | `registry`, with `placement`, `ledger`, `holds` and `shipping` |
+// | calling | `sender` routes and repeats calls; `tells`; `wire` has the messages |
+// | hosting | `lease`; `arrivals` drops stale requests; `owner`, `shard`, `timers`; `drain` prepares a move |
+// | running handlers | `pool`, `turn`, `waking` |
+// | storing results | `commit_queue`; `encoding` and `stored_value` define the bytes |
+// | idempotency keys | `dedup`; `origin` and `holds` keep the keys of a handler's calls; `maintenance` frees them |
+// | stored messages | `stored_messages`, with `outbox` and `inbox`; `relay` sends; `retries` parks |
+// | write-behind | `states` reads; `write_behind` writes; `database_worker` schedules both |
+// | databases | `database` (the trait), `postgres`, `simulated_database` |
+// | futures | `tasks` |
 //
-// Stored messages are part of the ledger (`mail`). The owner's `post` sends them on (`courier`, `delivery`), and gives
-// them to handlers (`inbox`). `shares` keeps one key from taking the room of all. `retries` decides what follows the failure
-// of a stored message or a timer.
-//
-// With a database, the ledger passes states on (`shipping`, `shipper`), and `states` finds them.
+// This module uses only the public API of the crate, as a user's service would. `tests/outside` checks that by
+// compiling it in another crate. So its files name the crate as `nodewright`, and each other through `super`.
 
+mod admin;
 mod arrivals;
-mod clock;
+mod commit_queue;
 mod component;
-mod condition;
-mod contained;
-mod courier;
 mod database;
+mod database_worker;
+mod dedup;
 mod definition;
-mod delivery;
-mod depot;
-mod fingerprint;
-mod halt;
+mod drain;
+mod encoding;
 mod handle;
+mod health;
 mod holds;
 mod inbox;
+mod lease;
 mod ledger;
-mod letter;
-mod mail;
-mod managing;
-mod memory;
-mod message_marks;
+mod maintenance;
 mod origin;
-mod overwrites;
+mod outbox;
 mod owner;
-mod parked;
 mod placement;
 mod pool;
-mod post;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod registry;
+mod relay;
 mod retries;
-mod runtime_end;
-mod seat;
 mod sender;
-mod service;
 mod settings;
 mod setup;
 mod shard;
-mod shares;
-mod shipper;
 mod shipping;
 mod simulated_database;
 mod states;
-mod storage;
 mod store;
-mod suspended;
+mod stored_messages;
+mod stored_value;
 mod tasks;
 mod tells;
-mod tenure;
-mod timer_message;
 mod timers;
 mod turn;
-mod upkeep;
-mod versions;
 mod waking;
-mod window;
 mod wire;
+mod write_behind;
 
 pub use definition::{Actor, ActorContext};
 pub use handle::ActorHandle;
-pub use parked::{MessageParked, ParkedMessage};
+pub use retries::{MessageParked, ParkedMessage};
 pub use settings::Actors;
 pub use simulated_database::SimulatedDatabase;
 pub use store::{StatesHome, Store, StoreOrder, StoreStatus};
@@ -94,11 +94,11 @@ pub use tells::TellFailed;
 pub use timers::TimerFailed;
 
 #[cfg(feature = "cli")]
-pub(crate) use service::{SERVICE_TIMEOUT, ServiceAnswer, ServiceRequest, service_name};
+pub(crate) use admin::{SERVICE_TIMEOUT, ServiceAnswer, ServiceRequest, service_name};
 #[cfg(test)]
 pub(crate) use {
-    inbox::Parcel, ledger::HeldWrite, ledger::ShardWrite, ledger::WholeWrite, registry::Command, wire::Batch,
-    wire::RequestHead, wire::Response, wire::Rider,
+    inbox::MessageBatch, ledger::HeldWrite, ledger::ShardWrite, ledger::WholeWrite, registry::Command, wire::Batch,
+    wire::RequestExtension, wire::RequestHead, wire::Response,
 };
 
 /// The target of this module's log messages.
@@ -118,7 +118,7 @@ pub enum Mutant {
     TimersForgotten,
     /// The sender repeats its open calls in the wrong order.
     ResendsReversed,
-    /// Nobody notices that a host has lost its lease.
+    /// Nobody notices that the lease of a host has expired.
     NobodyWatches,
     /// An owner answers although the ledger has refused its write.
     FenceIgnored,
@@ -138,9 +138,9 @@ pub enum Mutant {
     OldRequestsPass,
     /// A stored message leaves before it is stored.
     SendsUnstored,
-    /// A new owner does not know which stored messages its shard has got.
+    /// A new owner does not know which stored messages its shard has received.
     MarksForgotten,
-    /// Later stored messages pass one that has failed.
+    /// Later stored messages overtake one that has failed.
     FailuresOvertaken,
     /// The id of a stored message depends on the epoch of its receiver.
     IdsDrift,

@@ -1,10 +1,11 @@
-//! Tells a call which handler makes it, so that the idempotency keys behind that call get the handler's holds.
+//! Tells a call which handler makes it, so that the call carries the [holds](super::holds) of that handler.
 //!
-//! A key is a plain number, and does not name its handler. So a call reads the origin from a thread-local, which is set
-//! while a handler runs. A call from another task reads the holds from a tag on the handle that `cx.node()` returns.
+//! An idempotency key is a plain number, and does not say where it comes from. So a call reads its origin from a
+//! thread-local, which is set while a handler is polled. A task that the handler has spawned has no such thread-local.
+//! Its calls read the holds from a tag on the handle that `cx.node()` returns.
 
 use super::holds::Hold;
-use super::tenure::Tenure;
+use super::lease::ShardLease;
 use super::wire::wide_hash;
 use nodewright::component::Time;
 use nodewright::id::Kind;
@@ -14,10 +15,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The tag of a handle that has a [`Tag`], in postcard.
+/// The kind of the tag on a node handle. Its value is a [`Tag`] in postcard.
 const HOLDS: Kind = Kind::of("actor.holds");
-/// The keys of a handler's calls are held for 10 minutes after the call, and after the deadline of the handler's message.
-/// One minute is for their way.
+/// How long a key is certainly still held. The keys of a handler's calls are held for 10 minutes after the call, and
+/// after the deadline of the handler's message. One minute is subtracted for the way of the request.
 pub(super) const SURELY_HELD: Duration = Duration::from_secs(540);
 const LATE_TASK: &str =
     "this task uses the id of a message so late that the key may have expired: call from the handler itself";
@@ -29,31 +30,32 @@ type Tag = (Vec<Hold>, u64, u64);
 
 thread_local! {
     /// The handler that this thread runs.
-    static PRESENT: RefCell<Option<Present>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<Current>> = const { RefCell::new(None) };
 }
 
-/// One run of a handler that may have other runs.
+/// One run of a handler that may have run before, or may run again.
 pub(super) struct Origin {
     holds: Vec<Hold>,
     /// The keys of an earlier run may expire at this time.
     safe_until: Option<Time>,
-    /// When this run has first used each key for an actor. Stays empty if the run has another limit, or needs none.
+    /// When this run first used each key for an actor, so that a late retry within the run can be refused. Stays empty
+    /// if `safe_until` limits the run, or if it belongs to a timer.
     first_uses: Mutex<BTreeMap<u128, Time>>,
 }
 
 /// Ends [`Origin::enter`] when it is dropped.
-pub(super) struct Entered(Option<Present>);
+pub(super) struct Entered(Option<Current>);
 
 #[derive(Clone)]
-struct Present {
+struct Current {
     origin: Arc<Origin>,
-    tenure: Arc<Tenure>,
-    /// The tenure was valid at this time, so the next owner's run begins later.
+    shard_lease: Arc<ShardLease>,
+    /// The lease was valid at this time, so a run on the next owner can only begin later.
     entered_at: Time,
 }
 
 impl Origin {
-    /// Joins the holds that came with a message, and that of its handler. Each holder appears once.
+    /// Combines the holds that came with a message with the handler's own hold. Each holder appears once.
     pub(super) fn new(inherited: &[Hold], mut own: Hold, safe_until: Option<Time>) -> Arc<Self> {
         let mut holds = inherited.to_vec();
         for same in holds.extract_if(.., move |it| it.holder == own.holder) {
@@ -81,13 +83,17 @@ impl Origin {
         )
     }
 
-    pub(super) fn enter(self: &Arc<Self>, tenure: &Arc<Tenure>, now: Time) -> Entered {
-        Entered(PRESENT.replace(Some(Present { origin: self.clone(), tenure: tenure.clone(), entered_at: now })))
+    pub(super) fn enter(self: &Arc<Self>, shard_lease: &Arc<ShardLease>, now: Time) -> Entered {
+        Entered(CURRENT.replace(Some(Current {
+            origin: self.clone(),
+            shard_lease: shard_lease.clone(),
+            entered_at: now,
+        })))
     }
 
     /// Returns the holds for a call through `node`.
     pub(super) fn holds(node: &NodeHandle) -> Vec<Hold> {
-        Present::get().map_or_else(|| tag_of(node).unwrap_or_default().0, |present| present.origin.holds.clone())
+        Current::get().map_or_else(|| tag_of(node).unwrap_or_default().0, |present| present.origin.holds.clone())
     }
 
     /// Returns the timeout of a call with an idempotency key.
@@ -95,11 +101,12 @@ impl Origin {
     /// # Errors
     /// Another run of the handler may have made this call, and its key may have expired.
     pub(super) fn timeout(wanted: Duration) -> Result<Duration, CallError> {
-        Present::get().map_or(Ok(wanted), |present| present.limit(wanted))
+        Current::get().map_or(Ok(wanted), |present| present.limit(wanted))
     }
 
-    /// Returns the time of `node` by which a handler's call must end, also if the process is paused before it sends.
-    /// Also returns for how much longer the called handler may use keys, so that no chain outlasts the limit of its start.
+    /// Returns the deadline of a handler's call on the clock of `node`, which holds even if the process is paused
+    /// before it sends. Also returns for how long after that deadline the called handler may use keys, so that no chain
+    /// of calls outlasts the limit of its first handler.
     ///
     /// # Errors
     /// As [`Origin::timeout`].
@@ -111,10 +118,10 @@ impl Origin {
     ) -> Result<Option<(Time, Duration)>, CallError> {
         // The clock is read before the check, so a pause between the two cannot extend the call.
         let (now, most) = (node.now(), timeout + SURELY_HELD);
-        let left = match Present::get() {
-            Some(present) => match present.origin.repeatable_until(actor, key, present.tenure.now()) {
-                Some(until) if until <= present.tenure.now() => return Err(CallError::Failed(LATE_RETRY.into())),
-                Some(until) => present.limit(until.since(present.tenure.now()).min(most))?,
+        let left = match Current::get() {
+            Some(present) => match present.origin.repeatable_until(actor, key, present.shard_lease.now()) {
+                Some(until) if until <= present.shard_lease.now() => return Err(CallError::Failed(LATE_RETRY.into())),
+                Some(until) => present.limit(until.since(present.shard_lease.now()).min(most))?,
                 None => present.limit(most)?,
             },
             // A task may keep the handle for unrelated calls, so only the keys from the message's id have a time limit.
@@ -132,16 +139,17 @@ fn tag_of(node: &NodeHandle) -> Option<Tag> {
     postcard::from_bytes(node.tag(HOLDS)?).ok()
 }
 
-impl Present {
+impl Current {
     fn get() -> Option<Self> {
-        PRESENT.try_with(|it| it.borrow().clone()).ok().flatten()
+        CURRENT.try_with(|it| it.borrow().clone()).ok().flatten()
     }
 
-    /// Cuts a timeout to the time for which the keys of the handler's other runs are surely held.
+    /// Shortens a timeout to the time for which the keys of the handler's other runs are certainly held.
     fn limit(&self, timeout: Duration) -> Result<Duration, CallError> {
-        // A handler that blocks or is paused goes on after any time, also if its actor has moved.
-        let now = self.tenure.now();
-        let after_move = (!self.tenure.is_valid(now)).then(|| self.entered_at + SURELY_HELD);
+        // A handler that blocks or is paused may continue after any time, even though its actor has moved and has run
+        // the message again.
+        let now = self.shard_lease.now();
+        let after_move = (!self.shard_lease.is_valid(now)).then(|| self.entered_at + SURELY_HELD);
         match self.origin.safe_until.into_iter().chain(after_move).min().map(|until| until.since(now)) {
             Some(Duration::ZERO) => Err(CallError::Failed(
                 "this handler may run twice after a failure or a move, and this run is so late that the idempotency keys \
@@ -155,7 +163,7 @@ impl Present {
 
 impl Drop for Entered {
     fn drop(&mut self) {
-        PRESENT.set(self.0.take());
+        CURRENT.set(self.0.take());
     }
 }
 
@@ -175,10 +183,10 @@ mod tests {
             let index = world.add_node("alpha", stack);
             let node = world.handle(index);
             let lease = world.block_on(node.call_async(AcquireLease::try_lock("a", lease_minutes * minute), minute));
-            let tenure = Tenure::new(lease.expect("a leader").expect("a free lock"), node.clone());
+            let shard_lease = ShardLease::new(lease.expect("a leader").expect("a free lock"), node.clone());
             let hold = Hold { holder: 1, timer: None, minutes: 0 };
             let _entered =
-                Origin::new(&[], hold, is_repeat.then(|| node.now() + SURELY_HELD)).enter(&tenure, node.now());
+                Origin::new(&[], hold, is_repeat.then(|| node.now() + SURELY_HELD)).enter(&shard_lease, node.now());
             for expected in [true, may_call] {
                 world.advance_clock(index, 5 * minute);
                 world.run_for(minute / 60);

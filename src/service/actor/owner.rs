@@ -1,28 +1,26 @@
 //! The shards that this node owns: admits requests, gives the actors their turns, and hands shards over.
 //!
-//! **Fairness.** Busy actors wait in one queue. After a turn, an actor with more messages goes to its end.
+//! **Fairness.** An actor with messages is *busy*. Busy actors wait in one queue, and an actor that has more messages
+//! after its turn goes to the end.
 //!
-//! **Moving.** A shard that must move is *halted*: no turn begins. When its last turn has ended and is stored, the shard
-//! closes, and the senders take their waiting messages to the next owner. [`Halt`] makes the exceptions, for turns that
-//! wait.
+//! **Moving.** A shard that must move *drains*: no new turn begins. When its last turn has ended and is stored, the
+//! shard closes, and the senders take their waiting messages to the next owner. [`Drain`] makes exceptions, so that
+//! running handlers do not deadlock.
 
-use super::clock::Clock;
-use super::courier::{Allowances, Waybill};
+use super::commit_queue::{Change, CommitQueue};
 use super::definition::Actor;
-use super::halt::{Halt, Turns, Underway};
+use super::drain::{ActiveTurn, Drain, Turns};
 use super::holds::ScopedKey;
-use super::ledger::Handover;
-use super::letter::{Letter, Source};
-use super::mail::MailChange;
+use super::lease::ShardLease;
+use super::ledger::{Handover, MailChange};
+use super::outbox::{Allowances, Delivery};
 use super::placement::{HostId, Placement};
-use super::post::Post;
 use super::settings::Limits;
-use super::shard::{Conditions, Load, Next, Shard, Uncalled};
-use super::storage::{Change, Storage};
-use super::tenure::Tenure;
-use super::timers::{DELAY_MAX_MS, TimerFailed};
+use super::shard::{CallerlessOutcome, Conditions, Load, MailboxEntry, Next, Shard, Source};
+use super::stored_messages::StoredMessages;
+use super::timers::{Clock, DELAY_MAX_MS, TimerFailed};
 use super::turn::{InputKind, Turn};
-use super::wire::{Errand, Outbox, Outcome, RequestHead, Rider, Ticket};
+use super::wire::{BatchWriter, Outcome, RequestExtension, RequestHead, RequestKind, Ticket};
 use nodewright::component::Time;
 use nodewright::error::texts;
 use nodewright::id::Incarnation;
@@ -36,11 +34,12 @@ use std::time::Duration;
 pub(super) const MAIL_BYTES_MAX: usize = 256 << 20;
 /// Maximum number of turns that wait for a thread, and of states in one read.
 const TURNS_MAX: usize = 1024;
-/// Further due timers wait for these. So their handlers leave room among the open calls of the node.
+/// Maximum number of timers in mailboxes at once. Their handlers may make calls, and must not use up the node's limit
+/// of open calls.
 const FIRED_MAX: usize = 1 << 15;
-/// The time between two looks for old idempotency keys.
+/// The interval between two scans for expired idempotency keys.
 const EXPIRE_EVERY: Duration = Duration::from_secs(30);
-/// The time until a stored message looks for room again, and a timer.
+/// How long a stored message, and a timer, wait before they try a full mailbox again.
 const MESSAGE_PAUSE: Duration = Duration::from_millis(125);
 const TIMER_PAUSE: Duration = Duration::from_millis(20);
 /// The shortest time between two searches for idle actors.
@@ -49,12 +48,13 @@ const SHRINK_EVERY: Duration = Duration::from_millis(20);
 /// Names an actor in one epoch of its shard.
 pub(super) type Address = (u16, u64, Arc<str>);
 
-/// An epoch that opens when all timers are due that the former owner may have begun.
+/// An epoch that is not open yet. It waits until each timer that the former owner may have begun is due here too, so
+/// that no call overtakes such a timer.
 struct Opening {
     at: Time,
     shard: u16,
     epoch: u64,
-    tenure: Arc<Tenure>,
+    shard_lease: Arc<ShardLease>,
     handover: Handover,
     clock: Clock,
 }
@@ -64,25 +64,26 @@ pub(super) struct Owner<A: Actor> {
     shards: Vec<Option<Shard<A>>>,
     /// For each shard, the highest epoch that this node has ended.
     closed: BTreeMap<u16, u64>,
-    /// The epochs for which the handover is not asked yet.
+    /// The epochs whose handover has not been requested from the log yet.
     unopened: Vec<(u16, u64)>,
     openings: Vec<Opening>,
-    halts: BTreeMap<u16, Halt>,
+    drains: BTreeMap<u16, Drain>,
     ready: VecDeque<Address>,
-    /// Busy actors of the shards that are halted, or not open yet.
-    parked: BTreeMap<u16, Vec<Address>>,
+    /// The busy actors of shards that are draining, or not open yet.
+    held_back: BTreeMap<u16, Vec<Address>>,
     /// Actors whose timers wait until the changes up to this time are stored.
     unstored: BTreeMap<Time, Vec<Address>>,
+    /// Busy actors whose states must be loaded.
     unloaded: Vec<Address>,
-    /// Their states could not be read, or they are `outlived`.
+    /// Busy actors that wait for [`Owner::retry`]: their states could not be loaded, or they are in `still_blocking`.
     postponed: Vec<Address>,
     /// The shards and keys whose handlers of an ended epoch still block a thread.
-    outlived: Vec<(u16, Arc<str>)>,
-    /// Whether an epoch has ended with a turn.
+    still_blocking: Vec<(u16, Arc<str>)>,
+    /// Whether an epoch has ended while it had a turn.
     has_closed: bool,
     /// The sum of [`Shard::load`].
     load: Load,
-    /// When idle actors last rested for `live_bytes`, and the shard with which that goes on.
+    /// When idle actors were last evicted because of `live_bytes`, and the shard at which the next eviction starts.
     shrunk: (Time, u16),
     next_timer: Option<Time>,
     /// The shard whose timers have fired last.
@@ -96,17 +97,17 @@ pub(super) struct Owner<A: Actor> {
     has_states: bool,
     handled: u64,
     failed: u64,
-    /// The requests that have found no room.
+    /// The number of requests that were refused because of an overload.
     refused: u64,
     changes: Vec<Change>,
-    storage: Storage,
-    post: Post,
-    responses: Outbox,
+    commit_queue: CommitQueue,
+    stored_messages: StoredMessages,
+    responses: BatchWriter,
 }
 
 impl<A: Actor> Owner<A> {
     pub(super) fn new(limits: Limits) -> Self {
-        let (shards, closed, unopened, halts, ready, parked, unloaded, postponed, changes, storage, responses) =
+        let (shards, closed, unopened, drains, ready, held_back, unloaded, postponed, changes, commit_queue, responses) =
             Default::default();
         let (load, shrunk, next_timer, rested_at, stored_bytes, handled, failed) = Default::default();
         let (unstored, fired_last, failed_timers, expired_at) = Default::default();
@@ -116,13 +117,13 @@ impl<A: Actor> Owner<A> {
             closed,
             unopened,
             openings: Vec::new(),
-            halts,
+            drains,
             ready,
-            parked,
+            held_back,
             unstored,
             unloaded,
             postponed,
-            outlived: Vec::new(),
+            still_blocking: Vec::new(),
             has_closed: false,
             load,
             shrunk,
@@ -135,12 +136,12 @@ impl<A: Actor> Owner<A> {
             are_disks_full: false,
             uses_database: false,
             has_states: false,
-            post: Post::new(limits),
+            stored_messages: StoredMessages::new(limits),
             handled,
             failed,
             refused: 0,
             changes,
-            storage,
+            commit_queue,
             responses,
         }
     }
@@ -155,12 +156,12 @@ impl<A: Actor> Owner<A> {
         ]
     }
 
-    /// Returns the number of actors to which calls and timers may send no stored messages.
+    /// Returns the number of receivers that are [full](super::inbox).
     pub(super) fn full_receivers(&self) -> usize {
-        self.post.full_receivers().map_or(0, |full| full.len())
+        self.stored_messages.full_receivers().map_or(0, |full| full.len())
     }
 
-    /// Returns the number of requests that have found no room.
+    /// Returns the number of requests that were refused because of an overload.
     pub(super) fn refused(&self) -> u64 {
         self.refused
     }
@@ -173,7 +174,7 @@ impl<A: Actor> Owner<A> {
         self.are_disks_full = are_full && self.limits.is_durable;
     }
 
-    /// Returns the bytes that count against the budget. Full disks use it up.
+    /// Returns the bytes that count against the budget. While the disks are full, the budget counts as exceeded.
     fn counted_bytes(&self) -> u64 {
         self.stored_bytes.max(if self.are_disks_full { self.limits.stored_bytes.saturating_add(1) } else { 0 })
     }
@@ -195,30 +196,35 @@ impl<A: Actor> Owner<A> {
         self.uses_database
     }
 
-    pub(super) fn peek_post(&self) -> &Post {
-        &self.post
+    pub(super) fn stored_messages(&self) -> &StoredMessages {
+        &self.stored_messages
     }
 
-    pub(super) fn post(&mut self) -> &mut Post {
-        &mut self.post
+    pub(super) fn stored_messages_mut(&mut self) -> &mut StoredMessages {
+        &mut self.stored_messages
     }
 
     /// Returns whether the live actors take more than `live_bytes`.
-    pub(super) fn is_crowded(&self) -> bool {
+    pub(super) fn exceeds_live_bytes(&self) -> bool {
         self.limits.live_bytes.is_some_and(|most| self.load.live_bytes() > most)
     }
 
     /// Returns whether a command with changes is open.
     pub(super) fn is_storing(&self) -> bool {
-        self.storage.is_proposing()
+        self.commit_queue.is_proposing()
     }
 
     pub(super) fn is_moving(&self) -> bool {
-        !self.halts.is_empty()
+        !self.drains.is_empty()
     }
 
     pub(super) fn next_timer(&self) -> Option<Time> {
-        self.openings.iter().map(|it| it.at).chain(self.next_timer).chain(self.post.next().map(|it| it.0)).min()
+        self.openings
+            .iter()
+            .map(|it| it.at)
+            .chain(self.next_timer)
+            .chain(self.stored_messages.next().map(|it| it.0))
+            .min()
     }
 
     pub(super) fn has_responses(&self) -> bool {
@@ -247,16 +253,17 @@ impl<A: Actor> Owner<A> {
         self.closed.iter().map(|(shard, epoch)| (*shard, *epoch)).filter(|it| is_mine(it.0, it.1)).collect()
     }
 
-    /// Begins, halts and ends epochs as the placement says.
+    /// Begins, drains and ends epochs as the placement says.
     pub(super) fn follow(&mut self, placement: &Placement, me: Option<HostId>, now: Time) {
         for (shard, place) in (0..).zip(placement.places()) {
             if Some(place.owner) != me {
-                // A sender may know a later epoch than this placement.
+                // A sender may know a later placement than this one, and may have begun a later epoch here. So close
+                // only the earlier epochs.
                 self.close(shard, place.epoch - u64::from(place.epoch > 0));
             } else if self.begin(shard, place.epoch) && place.destination != place.owner {
-                self.halts.entry(shard).or_insert(Halt::new(now));
-            } else if self.halts.remove(&shard).is_some() {
-                self.unpark(shard);
+                self.drains.entry(shard).or_insert(Drain::new(now));
+            } else if self.drains.remove(&shard).is_some() {
+                self.release_held_back(shard);
             }
         }
     }
@@ -267,7 +274,7 @@ impl<A: Actor> Owner<A> {
         head: RequestHead,
         key: &str,
         message: &[u8],
-        Rider { errand, mut holds, grace_ms }: Rider,
+        RequestExtension { kind, mut holds, grace_ms }: RequestExtension,
         now: Time,
     ) {
         let Ticket { shard, epoch, .. } = head.ticket;
@@ -275,13 +282,13 @@ impl<A: Actor> Owner<A> {
         if !self.begin(shard, epoch) {
             return self.responses.respond(from, head.ticket, Outcome::Moved { may_be_done: false });
         }
-        let (kind, depth): (InputKind, u8) = match errand {
-            Errand::Handle => (InputKind::Call, 0),
-            Errand::HandleNested(depth) => (InputKind::Call, depth),
-            Errand::Delete => (InputKind::Delete, 0),
-            Errand::Migrate => (InputKind::Migrate, 0),
-            Errand::Accept | Errand::Retry | Errand::Drop => {
-                let kept = self.post.request((from, head), errand, message);
+        let (input_kind, depth): (InputKind, u8) = match kind {
+            RequestKind::Handle => (InputKind::Call, 0),
+            RequestKind::HandleNested(depth) => (InputKind::Call, depth),
+            RequestKind::Delete => (InputKind::Delete, 0),
+            RequestKind::Migrate => (InputKind::Migrate, 0),
+            RequestKind::Accept | RequestKind::Retry | RequestKind::Drop => {
+                let kept = self.stored_messages.request((from, head), kind, message);
                 return kept.unwrap_or_else(|why| self.refuse(from, head.ticket, why));
             }
         };
@@ -289,8 +296,16 @@ impl<A: Actor> Owner<A> {
             return self.refuse(from, head.ticket, why);
         }
         let (source, deadline) = (Source::Call((from, head)), now + Duration::from_millis(head.timeout_ms.into()));
-        let letter = Letter { source, kind, message: message.into(), deadline, holds: holds.into(), grace_ms, depth };
-        let busy = self.with(shard, |it, _| it.post(key, letter, now)).flatten();
+        let entry = MailboxEntry {
+            source,
+            kind: input_kind,
+            message: message.into(),
+            deadline,
+            holds: holds.into(),
+            grace_ms,
+            depth,
+        };
+        let busy = self.with(shard, |it, _| it.enqueue(key, entry, now)).flatten();
         self.ready.extend(busy.map(|key| (shard, epoch, key)));
     }
 
@@ -303,16 +318,17 @@ impl<A: Actor> Owner<A> {
     pub(super) fn open(
         &mut self,
         (shard, epoch): (u16, u64),
-        tenure: Arc<Tenure>,
+        shard_lease: Arc<ShardLease>,
         handover: Handover,
         clock: Clock,
         now: Time,
     ) {
-        // The machine's time may have stood still since the former owner's last command.
+        // The former owner may have begun any timer that is due by this time. The margin is needed because the state
+        // machine's time may not have advanced since that owner's last command.
         let begun_ms = clock.reached_ms(now) + DELAY_MAX_MS;
         let begun = handover.timers.values().filter(|timer| timer.due_ms <= begun_ms);
         let at = begun.map(|timer| clock.to_local(timer.due_ms)).fold(now, Time::max);
-        self.openings.push(Opening { at, shard, epoch, tenure, handover, clock });
+        self.openings.push(Opening { at, shard, epoch, shard_lease, handover, clock });
         self.open_due(now);
     }
 
@@ -321,11 +337,11 @@ impl<A: Actor> Owner<A> {
             return;
         }
         let due = Vec::from_iter(self.openings.extract_if(.., |it| it.at <= now));
-        for Opening { shard, epoch, tenure, mut handover, clock, .. } in due {
+        for Opening { shard, epoch, shard_lease, mut handover, clock, .. } in due {
             if self.shard(shard).is_some_and(|it| it.epoch() == epoch && !it.is_open()) {
-                self.post.open(shard, epoch, std::mem::take(&mut handover.mail), now);
-                self.with(shard, |it, _| it.open(tenure, handover, clock, now));
-                self.unpark(shard);
+                self.stored_messages.open(shard, epoch, std::mem::take(&mut handover.mail), now);
+                self.with(shard, |it, _| it.open(shard_lease, handover, clock, now));
+                self.release_held_back(shard);
             }
         }
     }
@@ -336,12 +352,12 @@ impl<A: Actor> Owner<A> {
         let Some(shard) = slot.take_if(|shard| shard.epoch() <= epoch) else { return };
         self.closed.insert(number, shard.epoch());
         self.has_closed |= shard.has_turns();
-        self.halts.remove(&number);
-        self.parked.remove(&number);
+        self.drains.remove(&number);
+        self.held_back.remove(&number);
         self.load.replace(shard.load(), Load::default());
-        let errands = self.post.close(number).into_iter().map(|caller| (caller, false));
-        let unstored = self.storage.abandon(number).into_iter().map(|caller| (caller, true));
-        for ((sender, head), may_be_done) in unstored.chain(shard.close()).chain(errands) {
+        let requests = self.stored_messages.close(number).into_iter().map(|caller| (caller, false));
+        let unstored = self.commit_queue.abandon(number).into_iter().map(|caller| (caller, true));
+        for ((sender, head), may_be_done) in unstored.chain(shard.close()).chain(requests) {
             self.responses.respond(sender, head.ticket, Outcome::Moved { may_be_done });
         }
     }
@@ -374,12 +390,13 @@ impl<A: Actor> Owner<A> {
         self.shard(*shard)?.repeatable_for(key)
     }
 
-    /// Keeps these actors from their turns, in place of those of the last call.
-    pub(super) fn set_outlived(&mut self, actors: Vec<(u16, Arc<str>)>) {
-        self.outlived = actors;
+    /// Replaces the list of actors that may not begin a turn, because a handler of an ended epoch still blocks a
+    /// thread.
+    pub(super) fn set_still_blocking(&mut self, actors: Vec<(u16, Arc<str>)>) {
+        self.still_blocking = actors;
     }
 
-    /// Returns whether an epoch has ended with a turn since the last call.
+    /// Returns whether, since the last call, an epoch has ended while it had a turn.
     pub(super) fn take_has_closed(&mut self) -> bool {
         std::mem::take(&mut self.has_closed)
     }
@@ -390,31 +407,31 @@ impl<A: Actor> Owner<A> {
 
     /// Returns whether [`Owner::turns`] has more to do.
     pub(super) fn has_ready(&self) -> bool {
-        !self.ready.is_empty() && !self.storage.is_full()
+        !self.ready.is_empty() && !self.commit_queue.is_full()
     }
 
     /// Returns the turns that can begin, while `queued` turns wait for a thread.
     pub(super) fn turns(&mut self, queued: usize, clock: Clock, now: Time) -> VecDeque<Box<Turn<A>>> {
-        while let Some(stored) = self.unstored.first_entry().filter(|it| *it.key() < self.storage.stored_until()) {
+        while let Some(stored) = self.unstored.first_entry().filter(|it| *it.key() < self.commit_queue.stored_until()) {
             self.ready.extend(stored.remove());
         }
         let mut turns = VecDeque::new();
         while queued + turns.len() + self.unloaded.len() < TURNS_MAX
-            && !self.storage.is_full()
+            && !self.commit_queue.is_full()
             && let Some((shard, epoch, key)) = self.ready.pop_front()
         {
             let Some(found) = self.shard(shard).filter(|it| it.epoch() == epoch) else { continue };
             if !found.is_open() || !self.admits(shard, &key) {
-                self.parked.entry(shard).or_default().push((shard, epoch, key));
+                self.held_back.entry(shard).or_default().push((shard, epoch, key));
                 continue;
             }
-            if self.outlived.iter().any(|(_, other)| *other == key) {
+            if self.still_blocking.iter().any(|(_, other)| *other == key) {
                 self.postponed.push((shard, epoch, key));
                 continue;
             }
-            let is_halted: bool = self.halts.get(&shard).is_some_and(|halt| !halt.is_lifted());
-            let least_depth: u8 = if is_halted { found.depth(&key) } else { 0 };
-            let (stored_bytes, stored_until) = (self.counted_bytes(), self.storage.stored_until());
+            let is_draining: bool = self.drains.get(&shard).is_some_and(|drain| !drain.is_paused());
+            let least_depth: u8 = if is_draining { found.depth(&key) } else { 0 };
+            let (stored_bytes, stored_until) = (self.counted_bytes(), self.commit_queue.stored_until());
             let conditions = Conditions {
                 stored_bytes,
                 stored_until,
@@ -424,13 +441,13 @@ impl<A: Actor> Owner<A> {
             };
             match self.with(shard, |it, changes| it.next(key.clone(), conditions, clock, now, changes)) {
                 Some(Next::Run(mut turn)) => {
-                    turn.avoid(self.post.full_receivers());
+                    turn.avoid(self.stored_messages.full_receivers());
                     turns.push_back(turn);
                 }
                 Some(Next::Load) => self.unloaded.push((shard, epoch, key)),
                 Some(Next::Stored(until)) => self.unstored.entry(until).or_default().push((shard, epoch, key)),
                 Some(Next::Store(change)) => {
-                    self.storage.stage(*change, now);
+                    self.commit_queue.stage(*change, now);
                     self.unstored.entry(now).or_default().push((shard, epoch, key));
                 }
                 Some(Next::Nothing) | None => {}
@@ -443,20 +460,21 @@ impl<A: Actor> Owner<A> {
     /// Takes the results of a turn. Returns the turn if it is suspended.
     pub(super) fn collect(&mut self, mut turn: Box<Turn<A>>, clock: Clock, now: Time) -> Option<Box<Turn<A>>> {
         let (shard, key) = (turn.place().0, turn.place().1.clone());
-        // After its tenure, a turn may have dropped a running handler. Its letters stay taken until the shard closes.
+        // A turn whose lease has ended may have dropped a running handler, so its results are ignored. Its messages
+        // stay marked as taken, and their callers learn that they may be done when the shard closes.
         let epoch = self.shard(shard).filter(|it| it.owns(&turn) && turn.place().2.is_valid(now))?.epoch();
         let ended = self.with(shard, |it, changes| it.record(&key, turn.take_handled(), clock, now, changes));
         match ended.flatten() {
-            Some(Uncalled::TimerFailed(failure, to_park)) => {
+            Some(CallerlessOutcome::TimerFailed(failure, to_park)) => {
                 if let Some((timer, change)) = to_park.zip(self.changes.first_mut()) {
                     let why = format!("the timer '{}' has failed: {}", failure.name, failure.why);
-                    change.mail.push(self.post.park_timer((shard, epoch), *timer, &why));
+                    change.mail.push(self.stored_messages.park_timer((shard, epoch), *timer, &why));
                 }
                 self.failed_timers.push(failure);
             }
-            Some(Uncalled::Stored(attempt)) => {
-                let parks = self.post.ended((shard, epoch), key.clone(), attempt, now);
-                parks.into_iter().for_each(|change| self.storage.stage(change, now));
+            Some(CallerlessOutcome::Stored(attempt)) => {
+                let parks = self.stored_messages.ended((shard, epoch), key.clone(), attempt, now);
+                parks.into_iter().for_each(|change| self.commit_queue.stage(change, now));
             }
             None => {}
         }
@@ -464,7 +482,7 @@ impl<A: Actor> Owner<A> {
         if turn.is_suspended() {
             return Some(turn);
         }
-        self.halts.get_mut(&shard).into_iter().for_each(|halt| halt.turn_ended(now));
+        self.drains.get_mut(&shard).into_iter().for_each(|drain| drain.turn_ended(now));
         if self.with(shard, |it, _| it.end_turn(&key, turn.into_state()))? {
             self.ready.push_back((shard, epoch, key));
         }
@@ -473,16 +491,17 @@ impl<A: Actor> Owner<A> {
 
     /// Returns the command to propose now. Its outcome goes to [`Owner::stored`].
     pub(super) fn command(&mut self, now: Time) -> Option<super::registry::Command> {
-        self.storage.command(now)
+        self.commit_queue.command(now)
     }
 
-    /// Takes the shards that the ledger has refused, because they have another owner.
+    /// Takes the outcome of a command, and sends the answers that have waited for it. `fenced` lists the shards whose
+    /// writes the ledger has refused, because they have a newer epoch.
     pub(super) fn stored(&mut self, fenced: Result<Vec<u16>, CallError>, now: Time) {
         let fenced = match fenced {
             Ok(fenced) => fenced,
-            Err(error) => return self.storage.failed(error, now),
+            Err(error) => return self.commit_queue.failed(error, now),
         };
-        for Change { shard, epoch, caller, mut outcome, mail, .. } in self.storage.stored() {
+        for Change { shard, epoch, caller, mut outcome, mail, .. } in self.commit_queue.stored() {
             if fenced.contains(&shard) && !planted!(self.limits.mutant, FenceIgnored) {
                 outcome = Outcome::Moved { may_be_done: true };
                 self.close(shard, epoch);
@@ -490,7 +509,9 @@ impl<A: Actor> Owner<A> {
             if !mail.is_empty() && self.has(shard, epoch) {
                 let is_known =
                     |it: &MailChange| planted!(self.limits.mutant, SendsUnstored) && matches!(it, MailChange::Send(..));
-                mail.into_iter().filter(|it| !is_known(it)).for_each(|it| self.post.stored(shard, epoch, it, now));
+                mail.into_iter()
+                    .filter(|it| !is_known(it))
+                    .for_each(|it| self.stored_messages.stored(shard, epoch, it, now));
             }
             caller.into_iter().for_each(|(to, head)| self.responses.respond(to, head.ticket, outcome.clone()));
         }
@@ -498,28 +519,29 @@ impl<A: Actor> Owner<A> {
 
     /// Returns whether a move lets an actor begin a turn.
     pub(super) fn admits(&self, shard: u16, key: &str) -> bool {
-        let admits = |halt: &Halt| self.shard(shard).is_some_and(|it| halt.admits(it.has_turns(), || it.depth(key)));
-        self.halts.get(&shard).is_none_or(admits)
+        let admits = |drain: &Drain| self.shard(shard).is_some_and(|it| drain.admits(it.has_turns(), || it.depth(key)));
+        self.drains.get(&shard).is_none_or(admits)
     }
 
-    /// Closes the halted shards that have become quiet, and looks at the turns of the others from time to time.
-    pub(super) fn advance_moves(&mut self, underway: &dyn Fn() -> Vec<Underway>, now: Time) {
+    /// Closes the draining shards that have no turn and no unstored change left, and reviews the other drains from time
+    /// to time.
+    pub(super) fn advance_moves(&mut self, active: &dyn Fn() -> Vec<ActiveTurn>, now: Time) {
         if !self.is_moving() {
             return;
         }
-        let turns = LazyCell::new(|| Turns::by_shard(underway(), now));
-        for (number, mut halt) in std::mem::take(&mut self.halts) {
-            let (is_stored, is_due): (bool, bool) = (!self.storage.has_changes_of(number), halt.is_due(now));
-            let is_outlived: bool = self.outlived.iter().any(|(shard, _)| *shard == number);
-            let is_quiet = is_stored && !is_outlived && !self.shard(number).is_some_and(Shard::has_turns);
-            if is_quiet || is_due && halt.look(turns.get(&number).copied().unwrap_or_default(), is_stored, now) {
+        let turns = LazyCell::new(|| Turns::by_shard(active(), now));
+        for (number, mut drain) in std::mem::take(&mut self.drains) {
+            let (is_stored, is_due): (bool, bool) = (!self.commit_queue.has_changes_of(number), drain.is_due(now));
+            let is_still_blocking: bool = self.still_blocking.iter().any(|(shard, _)| *shard == number);
+            let is_quiet = is_stored && !is_still_blocking && !self.shard(number).is_some_and(Shard::has_turns);
+            if is_quiet || is_due && drain.review(turns.get(&number).copied().unwrap_or_default(), is_stored, now) {
                 self.close(number, u64::MAX);
                 continue;
             }
             if is_due {
-                self.unpark(number);
+                self.release_held_back(number);
             }
-            self.halts.insert(number, halt);
+            self.drains.insert(number, drain);
         }
     }
 
@@ -529,14 +551,14 @@ impl<A: Actor> Owner<A> {
         (0..self.shards.len() as u16).for_each(|shard| _ = self.with(shard, |it, _| it.catch_up(clock, now)));
     }
 
-    /// Posts the messages of the timers that are due.
+    /// Puts the messages of due timers into their mailboxes.
     pub(super) fn fire_timers(&mut self, now: Time) {
         self.open_due(now);
         if self.next_timer.take_if(|due| *due <= now).is_none() {
             return;
         }
         let mut fired: usize = self.shards.iter().flatten().map(|shard| shard.timers().fired()).sum();
-        // While room is scarce, the shards take turns.
+        // Start after the shard that fired last, so that no shard starves while `FIRED_MAX` is reached.
         for number in (self.fired_last + 1..self.shards.len() as u16).chain(0..=self.fired_last) {
             while let Some(shard) = self.shard(number).filter(|_| fired < FIRED_MAX)
                 && let Some((key, epoch)) =
@@ -553,63 +575,67 @@ impl<A: Actor> Owner<A> {
         self.next_timer = next.map(|due| if due <= now { now + TIMER_PAUSE } else { due });
     }
 
-    /// Stores the parcels that have arrived, and gives stored messages to their actors.
-    pub(super) fn run_post(&mut self, now: Time) {
-        let (shards, halts, is_full) = (&self.shards, &self.halts, self.storage.is_full());
+    /// Stores the batches of stored messages that have arrived, and puts due messages into their mailboxes.
+    pub(super) fn run_stored_messages(&mut self, now: Time) {
+        let (shards, drains, is_full) = (&self.shards, &self.drains, self.commit_queue.is_full());
         let is_open = |shard: u16| shards[usize::from(shard)].as_ref().is_some_and(Shard::is_open);
-        let is_ready = |shard: u16| !is_full && is_open(shard) && halts.get(&shard).is_none_or(Halt::is_lifted);
-        for change in self.post.run_errands(is_ready, self.stored_bytes) {
+        let is_ready = |shard: u16| !is_full && is_open(shard) && drains.get(&shard).is_none_or(Drain::is_paused);
+        for change in self.stored_messages.run_requests(is_ready, self.stored_bytes) {
             match (change.caller, &change.outcome) {
                 (Some((to, head)), Outcome::Refused(_)) => {
                     self.refused += 1;
                     self.responses.respond(to, head.ticket, change.outcome);
                 }
-                // A repeated parcel changes nothing, but its first copy may not be stored yet.
-                _ => self.storage.stage(change, now),
+                // A repeated batch changes nothing, but its answer must wait for the log too: the first copy may not be
+                // stored yet.
+                _ => self.commit_queue.stage(change, now),
             }
         }
-        while let Some((_, shard, number, message)) = self.post.next().filter(|next| next.0 <= now) {
+        while let Some((_, shard, number, message)) = self.stored_messages.next().filter(|next| next.0 <= now) {
             let (key, epoch) = (message.to.clone(), self.shard(shard).map_or(0, Shard::epoch));
             let id = message.id ^ if planted!(self.limits.mutant, IdsDrift) { epoch.into() } else { 0 };
-            let letter = Letter::of_stored(number, id, message);
+            let entry = MailboxEntry::of_stored(number, id, message);
             let must_wait = self.refusal(shard, &key, true).is_some();
-            self.post.settle_next(must_wait.then_some(now + MESSAGE_PAUSE));
+            self.stored_messages.settle_next(must_wait.then_some(now + MESSAGE_PAUSE));
             if !must_wait {
-                let busy = self.with(shard, |it, _| it.post(&key, letter, now)).flatten();
+                let busy = self.with(shard, |it, _| it.enqueue(&key, entry, now)).flatten();
                 self.ready.extend(busy.map(|key| (shard, epoch, key)));
             }
         }
     }
 
     /// Takes the outcome of a delivery of stored messages.
-    pub(super) fn delivered(&mut self, waybill: Waybill, outcome: &Result<Allowances, CallError>, now: Time) {
-        self.post.delivered(waybill, outcome, now).into_iter().for_each(|change| self.storage.stage(change, now));
+    pub(super) fn delivered(&mut self, delivery: Delivery, outcome: &Result<Allowances, CallError>, now: Time) {
+        self.stored_messages
+            .delivered(delivery, outcome, now)
+            .into_iter()
+            .for_each(|change| self.commit_queue.stage(change, now));
     }
 
-    /// Puts idle actors to rest while they take too much memory, shard by shard. They must be durable.
+    /// Evicts idle actors, shard by shard, while the live actors exceed `live_bytes`. They must be durable.
     pub(super) fn shrink(&mut self, now: Time) {
         debug_assert!(self.limits.is_durable, "other actors would lose their states");
-        if !self.is_crowded() || now.since(self.shrunk.0) < SHRINK_EVERY {
+        if !self.exceeds_live_bytes() || now.since(self.shrunk.0) < SHRINK_EVERY {
             return;
         }
-        let (before, count, first) = (self.storage.stored_until(), self.shards.len() as u16, self.shrunk.1);
+        let (before, count, first) = (self.commit_queue.stored_until(), self.shards.len() as u16, self.shrunk.1);
         for shard in (first..count).chain(0..first) {
             self.shrunk = (now, shard);
-            if !self.is_crowded() {
+            if !self.exceeds_live_bytes() {
                 break;
             }
             self.with(shard, |it, _| it.has_idle().then(|| it.rest(before)));
         }
     }
 
-    /// Takes the size of the ledger, and puts idle actors to rest.
-    pub(super) fn tidy(&mut self, ledger_bytes: u64, uses_database: bool, has_states: bool, now: Time) {
+    /// Takes the size of the ledger, and evicts the actors that have been idle for `rest_after`.
+    pub(super) fn apply_usage(&mut self, ledger_bytes: u64, uses_database: bool, has_states: bool, now: Time) {
         (self.uses_database, self.has_states) = (uses_database, has_states);
-        let keyed_bytes = || self.shards.iter().flatten().map(|shard| shard.memory().keyed_bytes()).sum();
+        let keyed_bytes = || self.shards.iter().flatten().map(|shard| shard.dedup().keyed_bytes()).sum();
         self.stored_bytes = if self.limits.is_durable { ledger_bytes } else { keyed_bytes() };
         if now.since(self.rested_at) >= (self.limits.rest_after() / 4).min(Duration::from_secs(30)) {
             self.rested_at = now;
-            let before = (now - self.limits.rest_after()).min(self.storage.stored_until());
+            let before = (now - self.limits.rest_after()).min(self.commit_queue.stored_until());
             (0..self.shards.len() as u16).for_each(|shard| _ = self.with(shard, |it, _| it.rest(before)));
         }
     }
@@ -621,9 +647,9 @@ impl<A: Actor> Owner<A> {
         }
         self.expired_at = now;
         // The ledger does not know the holds of a key that still waits to be stored.
-        let until = now.min(self.storage.stored_until());
+        let until = now.min(self.commit_queue.stored_until());
         let shards = (0..self.shards.len() as u16).filter_map(|number| Some((number, self.shard(number)?)));
-        shards.flat_map(|(number, shard)| shard.memory().old_keys(until).map(move |key| (number, key))).collect()
+        shards.flat_map(|(number, shard)| shard.dedup().old_keys(until).map(move |key| (number, key))).collect()
     }
 
     pub(super) fn expire(&mut self, keys: Vec<(u16, ScopedKey)>, listed_at: Time) {
@@ -645,7 +671,8 @@ impl<A: Actor> Owner<A> {
         true
     }
 
-    /// Returns why a call finds no room, if the mailbox of its key takes as much as is still free.
+    /// Returns the reason to refuse a call if the mailbox of its key is larger than the space that all mailboxes have
+    /// left. So one key cannot take all of it.
     fn share_used(&self, shard: u16, key: &str) -> Option<String> {
         let free: usize =
             MAIL_BYTES_MAX.checked_sub(self.load.mail_bytes).filter(|free| *free <= MAIL_BYTES_MAX / 2)?;
@@ -653,7 +680,8 @@ impl<A: Actor> Owner<A> {
         (bytes > free).then(|| texts::busy(format_args!("{bytes} bytes of messages wait for {key:?}; try again later")))
     }
 
-    /// Returns why a message finds no room. The windows of the senders limit the tells for one key.
+    /// Returns the reason to refuse a message because of a limit. The limit of one mailbox does not apply to tells:
+    /// their senders limit them.
     fn refusal(&mut self, shard: u16, key: &str, is_tell: bool) -> Option<String> {
         let Limits { mailbox, live, .. } = self.limits;
         if is_tell && self.load.mail_bytes < MAIL_BYTES_MAX && self.load.actors < live {
@@ -673,9 +701,10 @@ impl<A: Actor> Owner<A> {
         }
     }
 
-    /// Puts the idle durable actors of one shard to rest. Returns whether that has made room.
+    /// Evicts idle durable actors, beginning with the shard `first`, until there are fewer than `live`. Returns whether
+    /// that has succeeded.
     fn make_room(&mut self, first: u16) -> bool {
-        let (before, count) = (self.storage.stored_until(), self.shards.len() as u16);
+        let (before, count) = (self.commit_queue.stored_until(), self.shards.len() as u16);
         let mut shards = (first..count).chain(0..first);
         self.limits.is_durable
             && shards.any(|shard| {
@@ -684,7 +713,8 @@ impl<A: Actor> Owner<A> {
             })
     }
 
-    /// Responds at once, or when the change is stored.
+    /// Passes the new changes to the commit queue, which holds their answers back. A change that needs no storing is
+    /// answered at once.
     fn pass_changes(&mut self, now: Time) {
         for mut change in self.changes.drain(..) {
             let is_done = matches!(change.outcome, Outcome::Done(_));
@@ -696,16 +726,19 @@ impl<A: Actor> Owner<A> {
                 self.responses.respond(to, head.ticket, change.outcome.clone());
             }
             if planted!(self.limits.mutant, SendsUnstored) {
-                change.mail.iter().for_each(|it| self.post.stored(change.shard, change.epoch, it.clone(), now));
+                change
+                    .mail
+                    .iter()
+                    .for_each(|it| self.stored_messages.stored(change.shard, change.epoch, it.clone(), now));
             }
             if is_stored {
-                self.storage.stage(change, now);
+                self.commit_queue.stage(change, now);
             }
         }
     }
 
-    fn unpark(&mut self, shard: u16) {
-        self.ready.extend(self.parked.remove(&shard).into_iter().flatten());
+    fn release_held_back(&mut self, shard: u16) {
+        self.ready.extend(self.held_back.remove(&shard).into_iter().flatten());
     }
 
     pub(super) fn has(&self, shard: u16, epoch: u64) -> bool {

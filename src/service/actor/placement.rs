@@ -1,7 +1,7 @@
 //! Which host owns which shard. This is replicated state, so no rule here may ever change.
 //!
 //! A shard moves in two steps. First it gets another destination. Then its owner releases it, or departs. Each new owner
-//! begins an *epoch*, which is the log index of that change.
+//! begins an *epoch*, whose number is the log index of that change.
 
 use nodewright::id::Incarnation;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub(super) struct Place {
     pub(super) epoch: u64,
 }
 
-/// What a host can do, from level 3 on.
+/// What a host declares about itself, from level 3 on.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Default)]
 pub struct Ability {
     /// The newest version of states that it reads.
@@ -135,7 +135,7 @@ impl Placement {
         }
     }
 
-    /// Balances, unless the first hosts still wait for the others.
+    /// Rebalances, unless the first hosts are still waiting for the others to join.
     fn reconsider(&mut self, index: u64) {
         self.version = index;
         if !self.is_unassigned() {
@@ -147,8 +147,8 @@ impl Placement {
         self.places.iter().all(|place| place.owner == 0)
     }
 
-    /// Adds a host, in place of the earlier hosts of its node. The first `expected` hosts get their shards together,
-    /// because each move loses the actors that are not durable.
+    /// Adds a host, and removes the earlier hosts of the same node. In a new cluster, no shard is assigned until
+    /// `expected` hosts have joined, because each later move would lose the states of actors that are not durable.
     pub(super) fn join(
         &mut self,
         id: HostId,

@@ -1,18 +1,21 @@
-//! Runs turns on a few threads.
+//! Runs turns on the threads of one type of actors.
 //!
-//! Jobs take turns from one queue, for a millisecond each. While handlers are short, one job runs many turns, which saves
-//! thread switches. When a job takes longer, further jobs take the turns behind it. A turn whose handler has
-//! waited joins the end of the same queue when it is woken.
+//! Jobs take turns from one queue, for a millisecond each. While handlers are short, one job runs many turns, which
+//! saves thread switches. When a job takes longer, further jobs start and take the waiting turns.
+//!
+//! A turn whose handler awaits something leaves its thread, and is kept in [`Suspended`]. When it is woken, it joins
+//! the end of the same queue. So a handler runs only on the threads of its type, and cannot delay another type.
 
 use super::definition::Actor;
-use super::halt::Underway;
+use super::drain::ActiveTurn;
 use super::settings::Actors;
-use super::turn::{Sighting, Turn};
-use super::waking::Wakes;
+use super::turn::{Turn, TurnInfo};
+use super::waking::{Wait, Wakes};
 use nodewright::NodeHandle;
 use nodewright::component::{Time, Token};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Wake;
 use std::time::Duration;
 
 /// The time after which a job returns, and an actor makes way for others.
@@ -24,7 +27,7 @@ pub(super) struct Pool<A: Actor> {
     shared: Arc<Shared<A>>,
     /// The running jobs, each with its start.
     jobs: Vec<(Token, Time)>,
-    /// The number of turns in the queue, in jobs, and done by jobs.
+    /// The number of turns that were submitted and are not collected yet.
     unsettled: usize,
     /// The last job has spent its time on few turns.
     is_slow: bool,
@@ -44,14 +47,14 @@ struct Turns<A: Actor> {
     woken: usize,
     done: VecDeque<Box<Turn<A>>>,
     /// The turns that jobs are running.
-    running: Vec<Sighting>,
+    running: Vec<TurnInfo>,
 }
 
 impl<A: Actor> Turns<A> {
     fn begin(&mut self, now: Time) -> Option<Box<Turn<A>>> {
         let turn = self.waiting.pop_front()?;
         self.woken -= usize::from(turn.is_suspended());
-        self.running.push(turn.sighting(now));
+        self.running.push(turn.info(now));
         Some(turn)
     }
 
@@ -115,17 +118,17 @@ impl<A: Actor> Pool<A> {
         self.shared.turns().running.iter().map(|(turn, key, _)| (turn.start, key.clone())).min()
     }
 
-    pub(super) fn running(&self) -> Vec<Sighting> {
+    pub(super) fn running(&self) -> Vec<TurnInfo> {
         self.shared.turns().running.clone()
     }
 
-    pub(super) fn underway(&self, now: Time) -> Vec<Underway> {
+    pub(super) fn active(&self, now: Time) -> Vec<ActiveTurn> {
         let turns = self.shared.turns();
-        let others = turns.waiting.iter().chain(&turns.done).map(|turn| turn.underway(now));
+        let others = turns.waiting.iter().chain(&turns.done).map(|turn| turn.active(now));
         turns.running.iter().map(|(turn, ..)| *turn).chain(others).collect()
     }
 
-    /// Ends the turns that wait for a thread and may not begin. They can be collected, and have no results.
+    /// Withdraws the queued turns that may no longer begin. [`Pool::collect`] returns them without results.
     pub(super) fn recall(&mut self, may_begin: impl Fn(u16, &str) -> bool) {
         let turns = &mut *self.shared.turns();
         let (kept, recalled): (VecDeque<_>, _) =
@@ -150,7 +153,7 @@ impl<A: Actor> Pool<A> {
         wanted.min(self.shared.settings.limits.threads - self.jobs.len())
     }
 
-    /// Returns the work of one job. Its result goes to [`Pool::ended`].
+    /// Returns the work of one job. Its result says whether the handlers were slow, and goes to [`Pool::ended`].
     pub(super) fn job(&self) -> impl FnOnce() -> bool + Send + use<A> {
         let shared = self.shared.clone();
         move || {
@@ -176,5 +179,91 @@ impl<A: Actor> Pool<A> {
     pub(super) fn ended(&mut self, job: Token, is_slow: bool) {
         self.jobs.retain(|(other, _)| *other != job);
         self.is_slow = is_slow;
+    }
+}
+
+/// The turns whose handlers are waiting. A live actor has at most one turn, which bounds their number.
+pub(super) struct Suspended<A: Actor> {
+    node: NodeHandle,
+    /// Tells the component that handlers are woken.
+    notify: fn(&NodeHandle),
+    wakes: Arc<Wakes>,
+    /// By the numbers of their waits, so the oldest comes first.
+    handlers: BTreeMap<u64, Handler<A>>,
+    /// The handlers that were woken before their turns came back.
+    due: Vec<u64>,
+    has_task: bool,
+}
+
+struct Handler<A: Actor> {
+    wait: Arc<Wait>,
+    info: TurnInfo,
+    /// `None` while the pool has it.
+    turn: Option<Box<Turn<A>>>,
+}
+
+impl<A: Actor> Suspended<A> {
+    pub(super) fn new(node: NodeHandle, wakes: Arc<Wakes>, notify: fn(&NodeHandle)) -> Self {
+        Suspended { node, notify, wakes, handlers: BTreeMap::new(), due: Vec::new(), has_task: false }
+    }
+
+    /// Keeps a turn whose handler waits, until that is woken.
+    pub(super) fn add(&mut self, turn: Box<Turn<A>>) {
+        let Some(wait) = turn.wait().cloned() else { return };
+        self.due.extend(wait.is_woken().then_some(wait.number()));
+        let info: TurnInfo = turn.info(wait.start());
+        self.handlers.insert(wait.number(), Handler { wait, info, turn: Some(turn) });
+    }
+
+    /// Takes a turn that the pool has run. Keeps it if it was suspended before and still waits. Otherwise returns it,
+    /// because it has results for the owner.
+    pub(super) fn keep_if_waiting(&mut self, turn: Box<Turn<A>>) -> Option<Box<Turn<A>>> {
+        let known = turn.wait().and_then(|wait| self.handlers.remove(&wait.number()));
+        if known.is_none() || !turn.is_suspended() {
+            return Some(turn);
+        }
+        self.add(turn);
+        None
+    }
+
+    /// Wakes the handlers of the epochs that are over, so that the pool drops them. Nothing else may ever wake them.
+    pub(super) fn purge(&self, now: Time) {
+        let over = self.handlers.values().filter(|it| !it.info.2.is_valid(now));
+        over.for_each(|it| it.wait.wake_by_ref());
+    }
+
+    /// Returns the turns that need a poll.
+    pub(super) fn take_woken(&mut self) -> VecDeque<Box<Turn<A>>> {
+        // A task tells the component about wake-ups. If the node refuses that task, the component finds them at its
+        // ticks.
+        if !self.has_task && !self.handlers.is_empty() {
+            let (wakes, node, notify) = (self.wakes.clone(), self.node.clone(), self.notify);
+            self.has_task = self.node.spawn(std::future::poll_fn(move |cx| wakes.relay(&node, notify, cx))).is_ok();
+        }
+        let numbers = self.due.drain(..).chain(self.wakes.take_woken());
+        numbers
+            .filter_map(|number| self.handlers.get_mut(&number).filter(|it| it.wait.is_woken())?.turn.take())
+            .collect()
+    }
+
+    /// Returns the start and the key of the longest wait that still holds up its actor.
+    pub(super) fn oldest(&self, now: Time) -> Option<(Time, Arc<str>)> {
+        self.valid(now).next().map(|(turn, key, _)| (turn.start, key.clone()))
+    }
+
+    pub(super) fn active(&self, now: Time) -> impl Iterator<Item = ActiveTurn> {
+        self.valid(now).map(|(turn, ..)| *turn)
+    }
+
+    fn valid(&self, now: Time) -> impl Iterator<Item = &TurnInfo> {
+        self.handlers.values().map(|it| &it.info).filter(move |(.., shard_lease)| shard_lease.is_valid(now))
+    }
+}
+
+/// The waiting handlers end without a result, so their timers stay stored. They are dropped by the task, not here:
+/// their destructors may call the node, which would block the thread that is restarting it.
+impl<A: Actor> Drop for Suspended<A> {
+    fn drop(&mut self) {
+        self.wakes.close(Box::new(std::mem::take(&mut self.handlers)));
     }
 }

@@ -1,11 +1,12 @@
-//! The state machine of one type of actors: the placement, and the ledger behind its fence.
+//! The replicated state machine of one type of actors. It holds the placement and the ledger, and lets only the current
+//! epoch of a shard write to the ledger.
 
 use super::definition::{Actor, FullName};
+use super::encoding::split_version;
 use super::holds::Round;
 use super::ledger::{Found, HeldWrite, Ledger, ShardWrite, Supplement, WholeWrite, widened};
 use super::placement::{Ability, Host, HostId, Placement, shard_of};
 use super::shipping::ShippingStep;
-use super::versions;
 use super::wire::{hash, mix};
 use nodewright::Bytes;
 use nodewright::id::Incarnation;
@@ -36,12 +37,12 @@ pub enum Command {
     Release(Vec<(u16, u64)>),
     /// Only logs of level 2 have this. A list of [`ShardWrite`] in postcard.
     ///
-    /// The log checks a command field by field, so one field is the fastest.
+    /// The list is encoded in advance because the log checks a command field by field, which is fastest for one field.
     Store(Bytes),
     /// As `Store`, with a list of [`HeldWrite`]. Logs may have it, but hosts propose `StoreWhole`.
     StoreHeld(Bytes),
     EndRound(Round),
-    /// The floors of a sender, by shard.
+    /// Drops the receipts below the floors of a sender, given by shard.
     Settle {
         sender: Incarnation,
         floors: Vec<(u16, u64)>,
@@ -152,7 +153,7 @@ impl Records {
         let writes: Vec<WholeWrite> = postcard::from_bytes(writes).map_err(|_| "the writes do not decode")?;
         self.ledger.expire(now_ms);
         for (write, _) in &writes {
-            let version = write.states.values().flatten().map(|state| versions::split(state).0).max();
+            let version = write.states.values().flatten().map(|state| split_version(state).0).max();
             self.placement.demand_version(write.shard, version.unwrap_or(0), index);
         }
         Ok(self.write(writes, now_ms))
@@ -186,7 +187,8 @@ impl<A: Actor> StateMachine for Registry<A> {
     type Command = Command;
     type Output = Result<Vec<u16>, String>;
 
-    /// One command has the reads, deletions and writes of many actors. So their owner refuses the writes.
+    /// Only imports are refused while the disks are full. Other commands mix the reads, deletions and writes of many
+    /// actors, so the owner refuses the writes itself.
     fn needs_room(command: &Command) -> bool {
         matches!(command, Command::Ship(ShippingStep::Import(..)))
     }

@@ -1,40 +1,44 @@
 //! The open calls of this node: routes them to the owners, and repeats them after a move.
 //!
-//! **Order.** The calls of one shard form a *lane*, and leave in the order of their numbers. A lane turns to a new owner
-//! only when the former owner has responded to all its calls, or seems to be gone.
+//! **Order.** The calls of one shard form a *lane*, and leave in the order of their numbers. A lane switches to a new
+//! owner only when the former owner has responded to all its calls, or seems to be gone.
 
 use super::placement::{Placement, shard_of};
 use super::settings::Limits;
-use super::tells::Teller;
-use super::window::Window;
-use super::wire::{Errand, OpenCalls, Outbox, Outcome, RequestHead, Response, Rider, Ticket, hash};
+use super::tells::ThreadFailures;
+use super::wire::{
+    BatchWriter, OpenCalls, Outcome, RequestExtension, RequestHead, RequestKind, Response, Ticket, hash,
+};
 use nodewright::component::Time;
 use nodewright::error::texts;
 use nodewright::id::Incarnation;
 use nodewright::{Bytes, CallError};
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// Limits of all open calls. Above half of a limit, a tell waits for its outcome.
 const CALLS_MAX: usize = 1 << 16;
 pub(super) const CALL_BYTES_MAX: usize = 64 << 20;
-/// Owners store the answers above a lane's floor, so one old call may not hold the floor for ever.
+/// Maximum distance between a lane's oldest open call, its *floor*, and its newest. Owners store all answers above the
+/// floor, so one stuck call must not let them pile up.
 const SPAN_MAX: u64 = 1 << 16;
 
 pub(super) const NO_HOST: &str =
     "no node hosts these actors: start or restart one, with `.durable()` if any host ever had that";
+/// A window does not shrink below this capacity.
+const WINDOW_CAPACITY_MIN: usize = 16;
 
 /// A message for an actor.
 pub(super) struct Envelope {
     pub(super) key: Box<str>,
     pub(super) message: Vec<u8>,
     pub(super) idempotency_key: Option<u128>,
-    pub(super) rider: Rider,
+    pub(super) extension: RequestExtension,
     pub(super) is_tell: bool,
     /// The thread of a blocking tell.
-    pub(super) teller: Option<Teller>,
+    pub(super) thread: Option<ThreadFailures>,
     pub(super) timeout: Duration,
     /// See [`Origin::deadline`](super::origin::Origin::deadline).
     pub(super) safe_until: Option<Time>,
@@ -42,16 +46,16 @@ pub(super) struct Envelope {
 
 impl Envelope {
     /// Creates a request for the owner of `key`.
-    pub(super) fn errand(errand: Errand, key: &str, content: &impl Serialize, timeout: Duration) -> Self {
-        let message = postcard::to_vec(content).expect("errands hold only plain values");
-        let rider = Rider { errand, ..Rider::default() };
+    pub(super) fn request(kind: RequestKind, key: &str, content: &impl Serialize, timeout: Duration) -> Self {
+        let message = postcard::to_vec(content).expect("requests hold only plain values");
+        let extension = RequestExtension { kind, ..RequestExtension::default() };
         Envelope {
             key: key.into(),
             message,
             idempotency_key: None,
-            rider,
+            extension,
             is_tell: false,
-            teller: None,
+            thread: None,
             timeout,
             safe_until: None,
         }
@@ -80,7 +84,7 @@ struct Route {
     owner: Incarnation,
     epoch: u64,
     is_durable: bool,
-    /// The owner takes no more requests.
+    /// The owner has answered that the shard has moved, and takes no more requests in this epoch.
     is_closed: bool,
 }
 
@@ -89,12 +93,13 @@ struct Lane<W> {
     calls: Window<Open<W>>,
     /// The number and the size of the open calls for each hash of a key.
     per_key: BTreeMap<u64, (usize, usize)>,
-    /// No call from this number on is sent.
+    /// The calls from this number on have not been sent on the current route.
     unsent_from: u64,
     sent: usize,
     /// Whether the lane is in [`Sender::listed`].
     is_listed: bool,
-    /// A repeated call has timed out, and its owner may not have read the receipts yet.
+    /// A repeated call has timed out, and its new owner may not have read the receipts yet. If the floor rose now, the
+    /// receipt could be dropped first, and the queued request would run twice.
     needs_receipts: bool,
 }
 
@@ -105,7 +110,7 @@ pub(super) struct Sender<W> {
     listed: Vec<u16>,
     calls: usize,
     bytes: usize,
-    /// The calls that have found no room.
+    /// The number of calls that were refused because of an overload.
     refused: u64,
     ended: Vec<Ended<W>>,
 }
@@ -120,7 +125,7 @@ impl<W> Sender<W> {
         self.calls
     }
 
-    /// Returns the number of calls that have found no room.
+    /// Returns the number of calls that were refused because of an overload.
     pub(super) fn refused(&self) -> u64 {
         self.refused
     }
@@ -144,10 +149,10 @@ impl<W> Sender<W> {
         let lanes = (0..).zip(&self.lanes).filter(|(_, lane)| lane.route.is_some_and(|route| route.owner == owner));
         let calls =
             lanes.flat_map(|(shard, lane)| lane.calls.iter().map(move |(number, call)| ((shard, number), call)));
-        let twins = calls.filter(|(_, call)| call.may_be_done || call.envelope.idempotency_key.is_some());
+        let duplicates = calls.filter(|(_, call)| call.may_be_done || call.envelope.idempotency_key.is_some());
         // `collect` would compile a sort for each type of actor.
         let mut open = OpenCalls::new();
-        open.extend(twins.map(|(name, call)| (name, call.left_ms(now))));
+        open.extend(duplicates.map(|(name, call)| (name, call.left_ms(now))));
         open
     }
 
@@ -166,7 +171,8 @@ impl<W> Sender<W> {
         (0..self.lanes.len() as u16).for_each(|shard| self.list(shard));
     }
 
-    /// Opens a call. `waiter` learns whether the windows are so full that a tell must wait for its outcome.
+    /// Opens a call. The argument of `waiter` says whether so many calls are open that a tell must wait for its
+    /// outcome.
     ///
     /// # Errors
     /// The node or the key has too many open calls. The error is the reason.
@@ -186,9 +192,11 @@ impl<W> Sender<W> {
         }
         let (for_key, key_bytes) = lane.per_key.entry(key_hash).or_default();
         let is_key_full = *for_key >= self.limits.mailbox;
-        // A key may take as much room as is still free. A parcel also has the messages of other keys.
-        let has_used_share = *key_bytes > CALL_BYTES_MAX - self.bytes && envelope.rider.errand != Errand::Accept;
-        // Each task may bring one tell that waits. There are more tasks than a mailbox should take.
+        // One key may take as many bytes as are still free, so never more than half. A batch of stored messages is
+        // exempt, because it also has messages for other keys.
+        let has_used_share = *key_bytes > CALL_BYTES_MAX - self.bytes && envelope.extension.kind != RequestKind::Accept;
+        // A tell for a full key waits instead of failing. But any number of tasks can each bring one, so these have a
+        // limit too.
         if has_used_share || is_key_full && (!envelope.is_tell || *for_key >= self.limits.mailbox + 1024) {
             self.refused += 1;
             return Err(texts::busy(format_args!(
@@ -214,10 +222,10 @@ impl<W> Sender<W> {
         placement: &Placement,
         reach: impl Fn(Incarnation) -> (bool, bool),
         now: Time,
-        out: &mut Outbox,
+        out: &mut BatchWriter,
     ) {
         for shard in std::mem::take(&mut self.listed) {
-            let is_current = self.turn(shard, placement, |owner| reach(owner).0);
+            let is_current = self.reroute(shard, placement, |owner| reach(owner).0);
             let lane = &mut self.lanes[usize::from(shard)];
             let route = lane.route.filter(|route| is_current && !route.is_closed && reach(route.owner) == (true, true));
             if let Some(route) = route {
@@ -226,7 +234,7 @@ impl<W> Sender<W> {
                 let mut unsent = lane.calls.tail_mut(first);
                 let is_reversed = planted!(self.limits.mutant, ResendsReversed);
                 while let Some((number, call)) = if is_reversed { unsent.next_back() } else { unsent.next() } {
-                    let Envelope { key, message, idempotency_key, rider, is_tell, .. } = &call.envelope;
+                    let Envelope { key, message, idempotency_key, extension, is_tell, .. } = &call.envelope;
                     let head = RequestHead {
                         ticket: Ticket { shard, epoch: route.epoch, number },
                         floor,
@@ -235,19 +243,21 @@ impl<W> Sender<W> {
                         is_repeat: call.may_be_done,
                         idempotency_key: *idempotency_key,
                     };
-                    out.request(route.owner, &head, key, message, rider);
+                    out.request(route.owner, &head, key, message, extension);
                     call.is_sent = true;
                     lane.sent += 1;
                 }
             }
-            // A lane that cannot send stays listed, so a change of a peer or of a link needs no call.
+            // A lane that cannot send stays listed, and is tried again at each flush. So nobody has to report that a
+            // peer or a link has recovered.
             lane.is_listed = route.is_none() && !lane.calls.is_empty();
             self.listed.extend(lane.is_listed.then_some(shard));
         }
     }
 
-    /// Turns a lane to the present owner, if it may. Returns whether the route is that of the placement.
-    fn turn(&mut self, shard: u16, placement: &Placement, is_alive: impl Fn(Incarnation) -> bool) -> bool {
+    /// Switches a lane to the current owner, unless a live former owner still owes responses. Returns whether the route
+    /// is now that of the placement.
+    fn reroute(&mut self, shard: u16, placement: &Placement, is_alive: impl Fn(Incarnation) -> bool) -> bool {
         let (lane, place) = (&mut self.lanes[usize::from(shard)], placement.places()[usize::from(shard)]);
         match lane.route {
             Some(route) if route.epoch == place.epoch => return true,
@@ -360,5 +370,112 @@ impl<W> Open<W> {
             Some(_) => "its node does not answer: try again after the lease; if this lasts, see `nodewright status`",
         };
         CallError::Refused(texts::actor_not_reached(key, *timeout, why))
+    }
+}
+
+/// The open calls of a lane, by their numbers. Most calls end in the order of their start, which a ring buffer makes
+/// cheap.
+struct Window<T> {
+    /// By rising numbers. A removed value leaves a hole, but never at the front, and holes are at most half of the ring.
+    entries: VecDeque<(u64, Option<T>)>,
+    holes: usize,
+    next_number: u64,
+}
+
+impl<T> Window<T> {
+    fn new() -> Self {
+        Window { entries: VecDeque::new(), holes: 0, next_number: 0 }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    fn next_number(&self) -> u64 {
+        self.next_number
+    }
+
+    /// Returns the lowest number of a present or a future value.
+    fn floor(&self) -> u64 {
+        self.entries.front().map_or(self.next_number, |(number, _)| *number)
+    }
+
+    #[inline]
+    fn push(&mut self, value: T) {
+        self.entries.push_back((self.next_number, Some(value)));
+        self.next_number += 1;
+    }
+
+    fn get(&self, number: u64) -> Option<&T> {
+        self.entries[self.position(number)?].1.as_ref()
+    }
+
+    fn get_mut(&mut self, number: u64) -> Option<&mut T> {
+        self.position(number).and_then(|at| self.entries[at].1.as_mut())
+    }
+
+    #[inline]
+    fn remove(&mut self, number: u64) -> Option<T> {
+        let value: T = self.position(number).and_then(|at| self.entries[at].1.take())?;
+        self.holes += 1;
+        while self.entries.front().is_some_and(|(_, value)| value.is_none()) {
+            self.entries.pop_front();
+            self.holes -= 1;
+        }
+        if 2 * self.holes > self.entries.len() {
+            self.entries.retain(|(_, value)| value.is_some());
+            self.holes = 0;
+        }
+        if self.entries.capacity() > WINDOW_CAPACITY_MIN.max(8 * self.entries.len()) {
+            self.entries.shrink_to(WINDOW_CAPACITY_MIN.max(2 * self.entries.len()));
+        }
+        Some(value)
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
+        self.entries.iter().filter_map(|(number, value)| Some((*number, value.as_ref()?)))
+    }
+
+    /// Lists the values from the number `first` on.
+    fn tail_mut(&mut self, first: u64) -> impl DoubleEndedIterator<Item = (u64, &mut T)> {
+        let count: usize = self.entries.iter().rev().take_while(|(number, _)| *number >= first).count();
+        let tail = self.entries.range_mut(self.entries.len() - count..);
+        tail.filter_map(|(number, value)| Some((*number, value.as_mut()?)))
+    }
+
+    fn position(&self, number: u64) -> Option<usize> {
+        match self.entries.front()? {
+            (first, _) if *first == number => Some(0),
+            _ => self.entries.binary_search_by_key(&number, |(number, _)| *number).ok(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn a_window_equals_a_set_and_stays_small_behind_one_old_value() {
+        for seed in 0..20 {
+            let (mut rng, mut window, mut set) = (fastrand::Rng::with_seed(seed), Window::new(), BTreeSet::new());
+            for step in 0..2000 {
+                let next = window.next_number();
+                if rng.u32(..10) < [7, 1][step / 250 % 2] {
+                    window.push(next);
+                    set.insert(next);
+                } else {
+                    let number = set.iter().skip(seed as usize % 2).nth(rng.usize(..3)).map_or(next + 1, |it| *it);
+                    assert_eq!(window.remove(number), set.take(&number));
+                    assert_eq!(window.get_mut(number), None);
+                }
+                assert_eq!(window.floor(), set.first().map_or(window.next_number(), |it| *it));
+                assert!(window.iter().map(|(number, _)| number).eq(set.iter().copied()));
+                let first = rng.u64(..=next);
+                assert!(window.tail_mut(first).map(|(_, value)| *value).eq(set.range(first..).copied()));
+                assert!(window.entries.capacity() <= WINDOW_CAPACITY_MIN.max(16 * set.len()));
+            }
+        }
     }
 }

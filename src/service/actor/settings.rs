@@ -1,12 +1,10 @@
 //! The settings of one type of actors.
 
-use super::contained::Contained;
-use super::courier::{Allowances, Run};
-use super::definition::{Actor, NAME_BYTES_MAX};
-use super::message_marks::encode_state;
+use super::definition::{Actor, Contained, NAME_BYTES_MAX};
+use super::encoding::{Migrations, encode_state, split_version, with_version};
+use super::outbox::{Allowances, Run};
 use super::store::Store;
 use super::tasks::Boxed;
-use super::versions::{self, Migrations};
 use nodewright::component::Dependencies;
 use nodewright::machine::decode_whole;
 use nodewright::overview::PageAccess;
@@ -45,10 +43,11 @@ pub(super) struct Receiver {
     pub(super) deliver: Deliver,
 }
 
-/// Takes the name of the sending type.
+/// Sends stored messages to one type. The text is the name of the sending type.
 type Deliver = fn(NodeHandle, &'static str, Vec<Run>) -> Boxed<Result<Allowances, CallError>>;
 
-/// Only durable actors need serde, so the functions are chosen where that is known.
+/// The functions that encode and decode a state. Only durable actors implement serde, so [`Actors::durable`], which has
+/// that bound, stores them here.
 pub(super) struct StateCodec<A> {
     encode: fn(&Contained<A>) -> Result<Vec<u8>, EncodingError>,
     decode: fn(&[u8]) -> Result<Contained<A>, EncodingError>,
@@ -57,12 +56,12 @@ pub(super) struct StateCodec<A> {
 impl<A> StateCodec<A> {
     pub(super) fn encode(&self, actor: &Contained<A>, settings: &Actors<A>) -> Result<Vec<u8>, String> {
         let cbor = (self.encode)(actor).map_err(|why| format!("the state {why}"))?;
-        Ok(versions::join(settings.limits.version, cbor))
+        Ok(with_version(settings.limits.version, cbor))
     }
 
     /// Decodes a stored state, or migrates it.
     pub(super) fn decode(&self, state: &[u8], settings: &Actors<A>) -> Result<Contained<A>, String> {
-        let (version, cbor) = versions::split(state);
+        let (version, cbor) = split_version(state);
         if version != settings.limits.version {
             let migrated = settings.migrations.run(state, settings.limits.version);
             return migrated
@@ -349,7 +348,7 @@ impl<A: Actor> Actors<A> {
         self
     }
 
-    /// Returns each wrong setting as its call, its problem and a right call.
+    /// Lists each invalid setting: the call as written, its problem, and a valid call.
     pub(super) fn mistakes(&self) -> impl Iterator<Item = (String, &'static str, &'static str)> + use<A> {
         let Limits { shards, lease, deadline, threads, mailbox, live, version, key_minutes, .. } = self.limits;
         let needs_durable = self.limits.readable_version() > 0

@@ -1,11 +1,11 @@
 //! Adds one type of actors to a node.
 
+use super::admin::{PageStates, serve, service_name};
 use super::component::{ActorHost, Flush, HandOver};
 use super::definition::Actor;
-use super::delivery::Receivers;
 use super::handle::{ActorHandle, explained};
 use super::registry::Registry;
-use super::service::{PageStates, serve, service_name};
+use super::relay::Receivers;
 use super::settings::Actors;
 use super::tells::Unflushed;
 use nodewright::Node;

@@ -1,21 +1,20 @@
 //! The actors of one shard in one epoch, with their mailboxes.
+//!
+//! [`Shard::next`] prepares the turn of an actor, and [`Shard::record`] turns its results into changes for the log.
 
-use super::LOG;
-use super::clock::Clock;
+use super::commit_queue::{Caller, Change, UsedKey};
+use super::dedup::Dedup;
 use super::definition::Actor;
 use super::holds::{Hold, ScopedKey};
 use super::inbox::Attempt;
-use super::ledger::{Handover, StoredTimer};
-use super::letter::{Letter, Source};
-use super::mail::{MESSAGE_BYTES, MailChange, Received, StoredMessage};
-use super::memory::Memory;
+use super::lease::ShardLease;
+use super::ledger::{Handover, MESSAGE_BYTES, MailChange, Number, Receipt, Received, StoredMessage, StoredTimer};
+use super::origin::{Origin, SURELY_HELD};
 use super::settings::{KEY_MINUTES, Limits};
-use super::storage::{Caller, Change};
-use super::tenure::Tenure;
-use super::timer_message;
-use super::timers::{Timer, TimerFailed, Timers};
+use super::timers::{Clock, Timer, TimerFailed, Timers};
 use super::turn::{Handled, Input, InputKind, OverBudget, State, Turn};
-use super::wire::{Outcome, hash, wide_hash};
+use super::wire::{Outcome, hash, mix, wide_hash};
+use super::{LOG, stored_value};
 use nodewright::Bytes;
 use nodewright::component::Time;
 use nodewright::error::texts::BUDGET_USED;
@@ -25,13 +24,18 @@ use std::time::Duration;
 
 /// Maximum number of messages in one turn.
 const TURN_MESSAGES_MAX: usize = 256;
-/// A retry that begins in time may wait for its whole timeout before its key is looked up. One minute is for its way.
+/// How long an idempotency key is held in addition to its lifetime in the ledger. A retry that is sent in time may wait
+/// in a mailbox for its whole timeout of 10 minutes before its key is looked up. One more minute is for its way.
 const WAITING_MINUTES: u32 = 11;
 /// The longest pause between two attempts of a timer, on the nodes of any release.
 const TIMER_PAUSE_MAX: Duration = Duration::from_secs(3600);
 const NOT_RENEWED: &str = "Repeat it only within `key_life` of its first attempt";
+/// What each entry of a mailbox counts against the limit, in addition to its message.
+const ENTRY_BYTES: usize = 192;
+/// A caller may retry within the life of its idempotency key, and that call may last for this time.
+const CALL_MINUTES: u32 = 10;
 
-/// What a turn depends on, beside its shard.
+/// What the next turn depends on, outside its shard.
 #[derive(Clone, Copy)]
 pub(super) struct Conditions {
     /// The bytes that count against the budget.
@@ -41,18 +45,19 @@ pub(super) struct Conditions {
     pub(super) uses_database: bool,
     /// Whether the log holds states, whose shipment would make room.
     pub(super) has_states: bool,
-    /// The [depth](super::halt) that the messages of this turn inherit.
+    /// The [depth](super::drain) that the messages of this turn inherit.
     pub(super) least_depth: u8,
 }
 
-/// The end of a message that has no caller.
-pub(super) enum Uncalled {
-    /// With the message to park, if the timer has failed too often. The first change removes the timer.
+/// The outcome of a timer or a stored message, which has no caller to receive it.
+pub(super) enum CallerlessOutcome {
+    /// With the message to park, if the timer has failed too often. It must be stored in the first change of the turn,
+    /// which removes the timer.
     TimerFailed(TimerFailed, Option<Box<Received>>),
     Stored(Attempt),
 }
 
-/// What the actors of a shard, or of all shards, take.
+/// The memory that the actors of one shard take, or those of all shards.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Load {
     pub(super) actors: usize,
@@ -77,14 +82,137 @@ impl Load {
 
 /// What an actor with messages needs next.
 pub(super) enum Next<A: Actor> {
-    /// Its stored state, for [`Shard::loaded`].
+    /// Its stored state must be loaded, and passed to [`Shard::loaded`].
     Load,
-    /// That the changes up to this time are stored.
+    /// It must wait until the changes up to this time are stored.
     Stored(Time),
-    /// That this change is stored, which is the result of no message.
+    /// This change must be stored first. It is not the result of a message.
     Store(Box<Change>),
     Run(Box<Turn<A>>),
     Nothing,
+}
+
+/// A message in a mailbox, with what its handler needs to know about it.
+pub(super) struct MailboxEntry {
+    pub(super) source: Source,
+    pub(super) kind: InputKind,
+    pub(super) message: Arc<[u8]>,
+    pub(super) deadline: Time,
+    /// The holds for its idempotency key, and for those that its handler uses.
+    pub(super) holds: Box<[Hold]>,
+    /// See [`RequestExtension::grace_ms`](super::wire::RequestExtension::grace_ms).
+    pub(super) grace_ms: Option<u32>,
+    /// The number of handlers that wait for this message, as far as it is known.
+    pub(super) depth: u8,
+}
+
+pub(super) enum Source {
+    Call(Caller),
+    Timer { name: Arc<str>, id: u128 },
+    Stored { number: Number, id: u128 },
+}
+
+impl MailboxEntry {
+    fn of_timer(name: Arc<str>, timer: &Timer) -> Self {
+        let source = Source::Timer { name, id: timer.id };
+        let message = timer.message[..].into();
+        MailboxEntry::without_caller(source, InputKind::Timer, message)
+    }
+
+    pub(super) fn of_stored(number: Number, id: u128, message: &StoredMessage) -> Self {
+        MailboxEntry::without_caller(Source::Stored { number, id }, InputKind::Stored, message.body[..].into())
+    }
+
+    fn without_caller(source: Source, kind: InputKind, message: Arc<[u8]>) -> Self {
+        MailboxEntry {
+            source,
+            kind,
+            message,
+            deadline: Time(u64::MAX),
+            holds: Box::default(),
+            grace_ms: None,
+            depth: 0,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.message.len() + size_of_val(&*self.holds)
+    }
+
+    pub(super) fn caller(&self) -> Option<Caller> {
+        if let Source::Call(caller) = self.source { Some(caller) } else { None }
+    }
+
+    /// Returns whether this is a call that cannot be a duplicate.
+    pub(super) fn is_plain(&self) -> bool {
+        matches!(&self.source, Source::Call((_, head)) if !head.may_be_duplicate())
+    }
+
+    /// Returns whether a stored timer or message holds the idempotency key of this call.
+    fn has_key_of_timer(&self) -> bool {
+        self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some())
+            && self.holds.iter().any(|hold| hold.timer.is_some())
+    }
+
+    fn scoped_key(&self, key: &str) -> Option<ScopedKey> {
+        self.caller()?.1.idempotency_key.map(|id| (hash(key.as_bytes()), id))
+    }
+
+    /// Returns the holds of the calling handlers, extended to at least `minutes`. The hold of a timer needs no
+    /// extension, because it lasts while the timer is stored.
+    fn holds_for(&self, minutes: u32) -> Vec<Hold> {
+        let longer = |hold: &Hold| Hold { minutes: hold.minutes.max(minutes), ..*hold };
+        self.holds.iter().map(|hold| if hold.timer.is_some() { *hold } else { longer(hold) }).collect()
+    }
+
+    /// Returns the record for the idempotency key of this call, which the callers may repeat for so many `minutes`.
+    fn used_key(&self, key: ScopedKey, receipt: Receipt, minutes: u32) -> Box<UsedKey> {
+        Box::new(UsedKey { key, receipt, holds: self.holds_for(minutes) })
+    }
+
+    /// Returns the reasons why the handler of this message may run again, which its own calls inherit.
+    fn origin<A: Actor>(&self, key_minutes: u32, now: Time) -> Arc<Origin> {
+        let holder = hash(A::NAME.as_bytes());
+        match &self.source {
+            Source::Timer { id, .. } | Source::Stored { id, .. } => {
+                Origin::new(&[], Hold { holder, timer: Some(*id as u64), minutes: 0 }, None)
+            }
+            Source::Call((_, head)) => {
+                let minutes = u32::try_from(self.deadline.since(now).as_secs().div_ceil(60)).unwrap_or(u32::MAX);
+                let life = if head.idempotency_key.is_some() { key_minutes + CALL_MINUTES } else { 0 };
+                // An outage of this type stops a key from ageing only while this type holds the key. So this type's
+                // hold must last as long as any inherited one.
+                let minutes = self.holds.iter().map(|hold| hold.minutes).fold(minutes.saturating_add(life), u32::max);
+                let grace = self.grace_ms.map_or(SURELY_HELD, |ms| Duration::from_millis(ms.into()));
+                // A retry with an idempotency key looks like a first call, so each such call counts as a possible
+                // second run.
+                let safe_until = head.may_be_duplicate().then(|| self.deadline + grace);
+                Origin::new(&self.holds_for(minutes), Hold { holder, timer: None, minutes }, safe_until)
+            }
+        }
+    }
+
+    pub(super) fn input<A: Actor>(
+        &self,
+        limits: &Limits,
+        over_budget: Option<Box<OverBudget>>,
+        may_send: bool,
+        now: Time,
+    ) -> Input {
+        let (id, wants_answer) = match &self.source {
+            Source::Timer { id, .. } | Source::Stored { id, .. } => (*id, false),
+            Source::Call((sender, head)) => {
+                let session = u128::from(mix(mix(sender.node.0) ^ sender.number.0));
+                let id = session << 64 | u128::from(head.ticket.shard) << 48 | u128::from(head.ticket.number);
+                (head.idempotency_key.unwrap_or(id), !head.is_tell)
+            }
+        };
+        let has_idempotency_key = self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some());
+        let may_run_again: bool = limits.is_durable || has_idempotency_key || !self.holds.is_empty();
+        let origin = may_run_again.then(|| self.origin::<A>(limits.key_minutes, now));
+        let (message, deadline, kind, depth) = (self.message.clone(), self.deadline, self.kind, self.depth);
+        Input { message, id, deadline, kind, depth, may_send, wants_answer, has_idempotency_key, origin, over_budget }
+    }
 }
 
 struct Slot<A: Actor> {
@@ -99,23 +227,23 @@ struct Slot<A: Actor> {
 
 #[derive(Default)]
 struct Mailbox {
-    letters: VecDeque<Letter>,
-    /// So many of the first letters are in the present turn.
+    entries: VecDeque<MailboxEntry>,
+    /// So many of the first entries are in the current turn.
     taken: usize,
-    /// The size of the letters.
+    /// The size of all entries.
     bytes: usize,
 }
 
 impl Mailbox {
     #[inline]
-    fn insert(&mut self, at: usize, letter: Letter) {
-        self.bytes += letter.bytes();
-        self.letters.insert(at, letter);
+    fn insert(&mut self, at: usize, entry: MailboxEntry) {
+        self.bytes += entry.bytes();
+        self.entries.insert(at, entry);
     }
 
     #[inline]
-    fn pop(&mut self) -> Option<Letter> {
-        self.letters.pop_front().inspect(|letter| self.bytes -= letter.bytes())
+    fn pop(&mut self) -> Option<MailboxEntry> {
+        self.entries.pop_front().inspect(|entry| self.bytes -= entry.bytes())
     }
 }
 
@@ -124,7 +252,7 @@ pub(super) struct Shard<A: Actor> {
     epoch: u64,
     limits: Limits,
     /// `None` until the log has confirmed the epoch.
-    tenure: Option<Arc<Tenure>>,
+    shard_lease: Option<Arc<ShardLease>>,
     /// The order of this map is never used, so a simulation stays repeatable.
     actors: HashMap<Arc<str>, Slot<A>>,
     busy: usize,
@@ -134,13 +262,13 @@ pub(super) struct Shard<A: Actor> {
     /// The number of stored messages that this epoch has sent.
     sent: u64,
     timers: Timers,
-    memory: Memory,
+    dedup: Dedup,
 }
 
 impl<A: Actor> Shard<A> {
     pub(super) fn new(number: u16, epoch: u64, limits: Limits) -> Self {
-        let (tenure, actors, busy, turns, mail_bytes, state_bytes, sent, timers, memory) = Default::default();
-        Shard { number, epoch, limits, tenure, actors, busy, turns, mail_bytes, state_bytes, sent, timers, memory }
+        let (shard_lease, actors, busy, turns, mail_bytes, state_bytes, sent, timers, dedup) = Default::default();
+        Shard { number, epoch, limits, shard_lease, actors, busy, turns, mail_bytes, state_bytes, sent, timers, dedup }
     }
 
     pub(super) fn epoch(&self) -> u64 {
@@ -148,17 +276,17 @@ impl<A: Actor> Shard<A> {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.tenure.is_some()
+        self.shard_lease.is_some()
     }
 
     pub(super) fn has_turns(&self) -> bool {
         self.turns > 0
     }
 
-    /// Returns the greatest [depth](super::halt) among the messages of an actor.
+    /// Returns the greatest [depth](super::drain) among the messages of an actor.
     pub(super) fn depth(&self, key: &str) -> u8 {
         let mailbox: Option<&Mailbox> = self.actors.get(key).and_then(|slot| slot.mailbox.as_deref());
-        mailbox.and_then(|it| it.letters.iter().map(|letter| letter.depth).max()).unwrap_or(0)
+        mailbox.and_then(|it| it.entries.iter().map(|entry| entry.depth).max()).unwrap_or(0)
     }
 
     pub(super) fn has_idle(&self) -> bool {
@@ -169,8 +297,8 @@ impl<A: Actor> Shard<A> {
         Load { actors: self.actors.len(), mail_bytes: self.mail_bytes, state_bytes: self.state_bytes }
     }
 
-    pub(super) fn memory(&self) -> &Memory {
-        &self.memory
+    pub(super) fn dedup(&self) -> &Dedup {
+        &self.dedup
     }
 
     pub(super) fn timers(&self) -> &Timers {
@@ -182,14 +310,14 @@ impl<A: Actor> Shard<A> {
         self.timers.catch_up(clock, now);
     }
 
-    /// See [`Memory::expire`].
+    /// See [`Dedup::expire`].
     pub(super) fn expire(&mut self, key: ScopedKey, listed_at: Time) {
-        self.memory.expire(key, listed_at);
+        self.dedup.expire(key, listed_at);
     }
 
     /// Returns the number of waiting messages, or `None` if the actor is not live.
     pub(super) fn waiting(&self, key: &str) -> Option<usize> {
-        Some(self.actors.get(key)?.mailbox.as_ref().map_or(0, |mailbox| mailbox.letters.len()))
+        Some(self.actors.get(key)?.mailbox.as_ref().map_or(0, |mailbox| mailbox.entries.len()))
     }
 
     /// Returns the size of the messages that wait for an actor.
@@ -197,45 +325,48 @@ impl<A: Actor> Shard<A> {
         self.actors.get(key).and_then(|slot| slot.mailbox.as_ref()).map_or(0, |mailbox| mailbox.bytes)
     }
 
-    pub(super) fn open(&mut self, tenure: Arc<Tenure>, mut handover: Handover, clock: Clock, now: Time) {
+    pub(super) fn open(&mut self, shard_lease: Arc<ShardLease>, mut handover: Handover, clock: Clock, now: Time) {
         handover.senders.retain(|_, _| !planted!(self.limits.mutant, OutcomesForgotten));
         handover.keyed.retain(|_, _| !planted!(self.limits.mutant, KeysForgotten));
         handover.timers.retain(|_, _| !planted!(self.limits.mutant, TimersForgotten));
         for (rank, ((key, name), StoredTimer { id, due_ms, message })) in (0..).zip(take_timers(&mut handover)) {
-            // This node's clock cannot name a time before its start, so ranks keep the order of overdue timers.
+            // This node's clock cannot express a time before its start. So overdue timers get their rank as their time,
+            // which keeps their order.
             let due = Some(clock.to_local(due_ms)).filter(|due| *due > now).unwrap_or(Time(rank).min(now));
             self.timers.set((key.into(), name.into()), Some(Timer { id, due, due_ms, is_inherited: true, message }));
         }
         Vec::from_iter(self.actors.keys().cloned()).iter().for_each(|key| self.put_timers_first(key, 0, now));
-        (self.tenure, self.memory) = (Some(tenure), Memory::of(handover, now));
+        (self.shard_lease, self.dedup) = (Some(shard_lease), Dedup::of(handover, now));
     }
 
-    /// Adds a letter. Returns the key if the actor has become busy.
-    pub(super) fn post(&mut self, key: &str, letter: Letter, now: Time) -> Option<Arc<str>> {
-        self.mail_bytes += letter.bytes();
+    /// Appends an entry to an actor's mailbox. Returns the key if the actor has become busy.
+    pub(super) fn enqueue(&mut self, key: &str, entry: MailboxEntry, now: Time) -> Option<Arc<str>> {
+        self.mail_bytes += entry.bytes();
         if let Some(mailbox) = self.actors.get_mut(key).and_then(|slot| slot.mailbox.as_mut()) {
-            mailbox.insert(mailbox.letters.len(), letter);
+            mailbox.insert(mailbox.entries.len(), entry);
             return planted!(self.limits.mutant, TurnsOverlap).then(|| key.into());
         }
         let key: Arc<str> = key.into();
-        let earlier_timers = usize::from(letter.kind == InputKind::Timer);
+        let earlier_timers = usize::from(entry.kind == InputKind::Timer);
         let state = (!self.limits.is_durable).then_some(State::New);
         let slot = self.actors.entry(key.clone()).or_insert(Slot { state, mailbox: None, used_at: now, bytes: 0 });
-        slot.mailbox.insert(Box::default()).insert(0, letter);
+        slot.mailbox.insert(Box::default()).insert(0, entry);
         self.busy += 1;
         self.put_timers_first(&key, earlier_timers, now);
         Some(key)
     }
 
-    /// Inserts the due timers of a busy actor into its mailbox, behind `earlier_timers` and before all calls.
+    /// Inserts the due timers of a busy actor into its mailbox, after the first `earlier_timers` entries and before all
+    /// calls.
     ///
-    /// A former owner may have run such a timer. A call that cancelled or replaced it would hide the effects of that run.
+    /// A former owner may have run such a timer, and crashed before storing the result. If a call came first and
+    /// cancelled the timer, the outside effects of that run would never be recorded.
     fn put_timers_first(&mut self, key: &Arc<str>, earlier_timers: usize, now: Time) {
         for (at, (name, timer)) in (earlier_timers..).zip(self.timers.fire(key, now)) {
             let mailbox = self.actors.get_mut(key).and_then(|slot| slot.mailbox.as_mut());
-            let letter = Letter::of_timer(name, &timer);
-            self.mail_bytes += letter.bytes();
-            mailbox.expect("the actor has got a letter, and no turn since").insert(at, letter);
+            let entry = MailboxEntry::of_timer(name, &timer);
+            self.mail_bytes += entry.bytes();
+            mailbox.expect("the actor has got an entry, and no turn since").insert(at, entry);
         }
     }
 
@@ -244,12 +375,12 @@ impl<A: Actor> Shard<A> {
         self.timers.first().map(|(name, timer)| (&name.0, timer.due))
     }
 
-    /// Posts the message of the next timer, as [`Shard::post`] does.
+    /// Enqueues the message of the next timer, as [`Shard::enqueue`] does.
     pub(super) fn fire_timer(&mut self, now: Time) -> Option<Arc<str>> {
         let ((key, name), timer) = self.timers.first()?;
-        let (key, letter) = (key.clone(), Letter::of_timer(name.clone(), timer));
+        let (key, entry) = (key.clone(), MailboxEntry::of_timer(name.clone(), timer));
         self.timers.fire_first();
-        self.post(&key, letter, now)
+        self.enqueue(&key, entry, now)
     }
 
     pub(super) fn loaded(&mut self, key: &str, stored: Option<Bytes>) {
@@ -260,13 +391,13 @@ impl<A: Actor> Shard<A> {
 
     /// Returns how long the calls that wait for an actor may still be repeated. A stored timer holds its keys by itself.
     pub(super) fn repeatable_for(&self, key: &str) -> Option<Duration> {
-        let letters: &VecDeque<Letter> = &self.actors.get(key)?.mailbox.as_ref()?.letters;
-        let minutes = |letter: &Letter| -> Option<u32> {
-            let own: Option<u32> = letter.scoped_key(key).map(|_| self.limits.key_minutes);
-            letter.holds.iter().map(|hold| hold.minutes).chain(own).max()
+        let entries: &VecDeque<MailboxEntry> = &self.actors.get(key)?.mailbox.as_ref()?.entries;
+        let minutes = |entry: &MailboxEntry| -> Option<u32> {
+            let own: Option<u32> = entry.scoped_key(key).map(|_| self.limits.key_minutes);
+            entry.holds.iter().map(|hold| hold.minutes).chain(own).max()
         };
         let calls =
-            letters.iter().filter(|it| it.caller().is_some() && it.holds.iter().all(|hold| hold.timer.is_none()));
+            entries.iter().filter(|it| it.caller().is_some() && it.holds.iter().all(|hold| hold.timer.is_none()));
         calls.filter_map(minutes).max().map(|minutes| Duration::from_secs(60 * (u64::from(minutes) + 1)))
     }
 
@@ -274,16 +405,16 @@ impl<A: Actor> Shard<A> {
     pub(super) fn refuse_calls(&mut self, key: &Arc<str>, why: &str, changes: &mut Vec<Change>) {
         let Some(mailbox) = self.actors.get_mut(key).and_then(|slot| slot.mailbox.as_mut()) else { return };
         debug_assert!(mailbox.taken == 0, "an actor without its state has no turn");
-        let (calls, others): (VecDeque<_>, _) = mailbox.letters.drain(..).partition(|it| it.caller().is_some());
-        mailbox.letters = others;
-        mailbox.bytes -= calls.iter().map(Letter::bytes).sum::<usize>();
-        for letter in calls {
-            self.mail_bytes -= letter.bytes();
-            changes.push(self.change(key, letter.caller(), Outcome::Refused(why.into())));
+        let (calls, others): (VecDeque<_>, _) = mailbox.entries.drain(..).partition(|it| it.caller().is_some());
+        mailbox.entries = others;
+        mailbox.bytes -= calls.iter().map(MailboxEntry::bytes).sum::<usize>();
+        for entry in calls {
+            self.mail_bytes -= entry.bytes();
+            changes.push(self.change(key, entry.caller(), Outcome::Refused(why.into())));
         }
     }
 
-    /// Prepares the turn of a busy actor. Letters that need no handler become `changes` at once.
+    /// Prepares the turn of a busy actor. Entries that need no handler, such as duplicates, become `changes` at once.
     pub(super) fn next(
         &mut self,
         key: Arc<str>,
@@ -293,45 +424,49 @@ impl<A: Actor> Shard<A> {
         changes: &mut Vec<Change>,
     ) -> Next<A> {
         loop {
-            let (Some(slot), Some(tenure)) = (self.actors.get_mut(&key), &self.tenure) else { return Next::Nothing };
+            let (Some(slot), Some(shard_lease)) = (self.actors.get_mut(&key), &self.shard_lease) else {
+                return Next::Nothing;
+            };
             let Some(mailbox) = &mut slot.mailbox else { return Next::Nothing };
-            // A timer frees its room only after its calls have succeeded, so these always get room for their keys, and
-            // a second budget for states.
-            let is_of_timer = mailbox.letters.front().is_some_and(Letter::has_key_of_timer);
-            // So do stored messages, so that a circle of them drains.
-            let is_stored = mailbox.letters.front().is_some_and(|it| it.kind == InputKind::Stored);
+            // A timer frees its space only after its calls have succeeded. So these calls always get space for their
+            // keys, and may fill the budget twice with states.
+            let is_of_timer = mailbox.entries.front().is_some_and(MailboxEntry::has_key_of_timer);
+            // Stored messages may also fill it twice, so that actors which send to each other in a cycle can drain.
+            let is_stored = mailbox.entries.front().is_some_and(|it| it.kind == InputKind::Stored);
             let is_twice_full = stored_bytes > self.limits.stored_bytes.saturating_mul(2);
             let is_full =
                 if is_of_timer || is_stored { is_twice_full } else { stored_bytes > self.limits.stored_bytes };
-            let settled = match mailbox.letters.front() {
+            let settled = match mailbox.entries.front() {
                 None => {
                     self.fall_idle(&key);
                     return Next::Nothing;
                 }
                 Some(_) if slot.state.is_none() => return Next::Load,
-                Some(letter) if letter.is_plain() => None,
-                Some(Letter { source: Source::Stored { .. }, .. }) => None,
-                Some(Letter { source: Source::Call((sender, head)), message, .. }) => {
+                Some(entry) if entry.is_plain() => None,
+                Some(MailboxEntry { source: Source::Stored { .. }, .. }) => None,
+                Some(MailboxEntry { source: Source::Call((sender, head)), message, .. }) => {
                     let no_room = || {
                         Outcome::Refused(format!(
                             "no room for an idempotency key, because {BUDGET_USED}. {NOT_RENEWED}"
                         ))
                     };
                     let refusal = (is_full && !is_of_timer && head.idempotency_key.is_some()).then(no_room);
-                    self.memory.recall::<A>(*sender, head, &key, message).or(refusal).map(Some)
+                    self.dedup.recall::<A>(*sender, head, &key, message).or(refusal).map(Some)
                 }
-                // A crash would undo the timer, or the state that its handler sees, but not what the handler does outside.
+                // A timer waits until the actor's earlier changes are stored. A crash would otherwise undo the timer,
+                // or the state that its handler has seen, but not the handler's effects outside the cluster.
                 Some(_) if slot.used_at >= stored_until && !planted!(self.limits.mutant, TimersUnstored) => {
                     return Next::Stored(slot.used_at);
                 }
                 // The actor has cancelled or replaced the timer since it fired.
-                Some(Letter { source: Source::Timer { id, name }, .. }) => {
+                Some(MailboxEntry { source: Source::Timer { id, name }, .. }) => {
                     self.timers.get(&key, name).is_none_or(|timer| timer.id != *id).then_some(None)
                 }
             };
             let Some(outcome) = settled else {
-                // After a crash, this timer must run again before anything changes the state that it has seen.
-                if let Some(Letter { source: Source::Timer { name, .. }, .. }) = mailbox.letters.front()
+                // After a crash, this timer must run again before anything else changes the state that it has seen. So
+                // first store it as the earliest timer of its actor, and as overdue.
+                if let Some(MailboxEntry { source: Source::Timer { name, .. }, .. }) = mailbox.entries.front()
                     && self.limits.is_durable
                     && !planted!(self.limits.mutant, TimersUnstored)
                     && let Some(timer) = self.timers.promote(&key, name, clock.logged.as_millis() as u64)
@@ -340,54 +475,57 @@ impl<A: Actor> Shard<A> {
                     let change = self.change(&key, None, Outcome::Done(Bytes::new()));
                     return Next::Store(Box::new(Change { timers, ..change }));
                 }
-                // The checks above depend on the letters before, so other letters than plain ones must come first.
-                // So does the check of the budget, which needs the actor's timers.
+                // The checks above depend on the results of earlier entries, so only the first entry of a turn may need
+                // them. Above the budget, a turn has one entry, because that check needs the actor's current timers.
                 let more = if stored_bytes > self.limits.stored_bytes { 0 } else { TURN_MESSAGES_MAX - 1 };
-                let plain = mailbox.letters.iter().skip(1).take(more).take_while(|it| it.is_plain());
+                let plain = mailbox.entries.iter().skip(1).take(more).take_while(|it| it.is_plain());
                 let sizes = || self.timers.of(&key).map(|(name, timer)| (name.clone(), timer.message.len())).collect();
-                let input = |letter: &Letter| {
-                    // A timer is an answered promise, and has no caller who could try again.
-                    let is_timer = letter.kind == InputKind::Timer;
-                    let own_bytes = if is_stored { MESSAGE_BYTES + key.len() + letter.message.len() } else { 0 };
+                let input = |entry: &MailboxEntry| {
+                    // A timer is exempt from the budget: the call that set it has been answered, and nobody could retry
+                    // it.
+                    let is_timer = entry.kind == InputKind::Timer;
+                    let own_bytes = if is_stored { MESSAGE_BYTES + key.len() + entry.message.len() } else { 0 };
                     // If stored messages alone fill the budget, only their handlers can make room.
                     let frees_no_state = uses_database && (has_states || !is_stored);
                     let over = || Box::new(OverBudget { timers: sizes(), own_bytes, frees_no_state });
                     let may_send = !(is_timer && is_twice_full);
                     let mut input: Input =
-                        letter.input::<A>(&self.limits, (is_full && !is_timer).then(over), may_send, now);
+                        entry.input::<A>(&self.limits, (is_full && !is_timer).then(over), may_send, now);
                     input.depth = input.depth.max(least_depth);
                     input
                 };
-                let inputs: VecDeque<Input> = mailbox.letters.front().into_iter().chain(plain).map(input).collect();
+                let inputs: VecDeque<Input> = mailbox.entries.front().into_iter().chain(plain).map(input).collect();
                 invariant!(ONE_TURN, mailbox.taken == 0 && self.turns < self.busy, "{key:?} has a turn already");
                 mailbox.taken = inputs.len();
                 self.turns += 1;
                 let state = slot.state.take().unwrap_or_default();
-                return Next::Run(Box::new(Turn::new(self.number, key, tenure.clone(), state, inputs)));
+                return Next::Run(Box::new(Turn::new(self.number, key, shard_lease.clone(), state, inputs)));
             };
-            let Some(letter) = mailbox.pop() else { continue };
+            let Some(entry) = mailbox.pop() else { continue };
             slot.used_at = now;
-            self.mail_bytes -= letter.bytes();
+            self.mail_bytes -= entry.bytes();
             let Some(outcome) = outcome else { continue };
-            let mut change = self.change(&key, letter.caller(), outcome);
-            // This run of the calling handler may fail too, so its holds begin now.
+            let mut change = self.change(&key, entry.caller(), outcome);
+            // The call is a duplicate from another run of its handler. That run may fail too, so the holds of its key
+            // begin again.
             if matches!(change.outcome, Outcome::Done(_))
-                && let Some(scoped) = letter.scoped_key(&key).filter(|_| !letter.holds.is_empty())
+                && let Some(scoped) = entry.scoped_key(&key).filter(|_| !entry.holds.is_empty())
             {
                 // No ledger holds the keys of an actor that is not durable, so they must outlast a failing timer's pause.
-                let must_last = !self.limits.is_durable && letter.has_key_of_timer();
+                let must_last = !self.limits.is_durable && entry.has_key_of_timer();
                 let from = if must_last { now + TIMER_PAUSE_MAX } else { now };
-                change.keyed = self.memory.renew(scoped, from).map(|receipt| letter.used_key(scoped, receipt, 0));
+                change.keyed = self.dedup.renew(scoped, from).map(|receipt| entry.used_key(scoped, receipt, 0));
             }
             changes.push(change);
         }
     }
 
     pub(super) fn owns(&self, turn: &Turn<A>) -> bool {
-        self.tenure.as_ref().is_some_and(|tenure| Arc::ptr_eq(tenure, turn.place().2))
+        self.shard_lease.as_ref().is_some_and(|shard_lease| Arc::ptr_eq(shard_lease, turn.place().2))
     }
 
-    /// Turns the results of a turn into `changes`. Only its first message can lack a caller; returns the end of that.
+    /// Turns the results of a turn into `changes`. Only the first message of a turn can be a timer or a stored message;
+    /// returns its outcome if so.
     pub(super) fn record(
         &mut self,
         key: &Arc<str>,
@@ -395,16 +533,16 @@ impl<A: Actor> Shard<A> {
         clock: Clock,
         now: Time,
         changes: &mut Vec<Change>,
-    ) -> Option<Uncalled> {
+    ) -> Option<CallerlessOutcome> {
         let mut mailbox = self.actors.get_mut(key)?.mailbox.take()?;
         let mut ended = None;
         for Handled { outcome, state, forgets, timers, sent, receipt, cause } in results {
-            let Some(letter) = mailbox.pop() else { break };
+            let Some(entry) = mailbox.pop() else { break };
             mailbox.taken -= 1;
-            self.mail_bytes -= letter.bytes();
-            let mut change = self.change(key, letter.caller(), outcome);
+            self.mail_bytes -= entry.bytes();
+            let mut change = self.change(key, entry.caller(), outcome);
             change.state = if forgets { Some(None) } else { state.map(Some) };
-            match (&letter.source, &change.outcome) {
+            match (&entry.source, &change.outcome) {
                 (Source::Timer { name, .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
                     // An actor that is not durable has lost the state for which the timer was meant.
                     let is_lost = !self.limits.is_durable && matches!(outcome, Outcome::Failed(_))
@@ -420,7 +558,7 @@ impl<A: Actor> Shard<A> {
                     }
                     let (key, name) = (key.to_string(), name.to_string());
                     let failure = TimerFailed { actor: A::NAME, key, name, why: why.clone(), retry_after };
-                    ended = Some(Uncalled::TimerFailed(failure, to_park.map(Box::new)));
+                    ended = Some(CallerlessOutcome::TimerFailed(failure, to_park.map(Box::new)));
                 }
                 (Source::Timer { name, .. }, _) => change.timers.push((name.clone(), None)),
                 (Source::Stored { .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
@@ -428,19 +566,19 @@ impl<A: Actor> Shard<A> {
                     if matches!(outcome, Outcome::Refused(_)) {
                         log::warn!(target: LOG, "a stored message for the actor {} {key:?} has failed: {why}", A::NAME);
                     }
-                    ended = Some(Uncalled::Stored(Attempt::Failed(why.clone(), cause)));
+                    ended = Some(CallerlessOutcome::Stored(Attempt::Failed(why.clone(), cause)));
                 }
                 (Source::Stored { number, .. }, _) => {
                     change.mail.push(MailChange::Remove(*number));
-                    ended = Some(Uncalled::Stored(Attempt::Done));
+                    ended = Some(CallerlessOutcome::Stored(Attempt::Done));
                 }
                 (Source::Call(_), Outcome::Done(_)) => {
-                    if let Some((scoped, receipt)) = letter.scoped_key(key).zip(receipt.map(|it| *it)) {
+                    if let Some((scoped, receipt)) = entry.scoped_key(key).zip(receipt.map(|it| *it)) {
                         let minutes = WAITING_MINUTES + self.limits.key_minutes - KEY_MINUTES;
                         // No ledger holds the keys of an actor that is not durable.
                         let unheld = if self.limits.is_durable { 0 } else { u64::from(minutes) };
-                        self.memory.keep(scoped, receipt.clone(), now + Duration::from_secs(60 * unheld));
-                        let mut used = letter.used_key(scoped, receipt, minutes);
+                        self.dedup.keep(scoped, receipt.clone(), now + Duration::from_secs(60 * unheld));
+                        let mut used = entry.used_key(scoped, receipt, minutes);
                         if !planted!(self.limits.mutant, KeysNotHeld) {
                             used.holds.push(Hold { holder: hash(A::NAME.as_bytes()), timer: None, minutes });
                         }
@@ -454,7 +592,7 @@ impl<A: Actor> Shard<A> {
             }
             let mut equals = HashMap::new();
             for (to_type, message) in sent {
-                let repeats = (!matches!(letter.source, Source::Call(_)))
+                let repeats = (!matches!(entry.source, Source::Call(_)))
                     .then(|| *equals.entry(message.id).and_modify(|count| *count += 1).or_insert(0));
                 change.mail.push(self.number(to_type, message, repeats));
             }
@@ -479,9 +617,11 @@ impl<A: Actor> Shard<A> {
         self.sent += 1;
         let cause = message.id.to_le_bytes();
         let id = match repeats {
-            // A restored backup runs that handler again, perhaps with other messages or another order.
+            // After a restore from a backup, that handler runs again, perhaps with other messages or in another order.
+            // Equal messages must get equal ids then, so the id does not depend on the number.
             Some(repeats) => wide_hash(&[&cause, &repeats.to_le_bytes()]),
-            // A restored backup repeats numbers, and a caller may repeat a key.
+            // Neither part is unique by itself: a restored backup repeats numbers, and a caller may reuse an
+            // idempotency key.
             None => wide_hash(&[
                 &cause,
                 [u64::from(self.number), self.epoch, self.sent].map(u64::to_le_bytes).as_flattened(),
@@ -495,7 +635,7 @@ impl<A: Actor> Shard<A> {
         self.turns -= 1;
         let Some(slot) = self.actors.get_mut(key) else { return false };
         slot.keep(state, &mut self.state_bytes);
-        let mailbox = slot.mailbox.as_mut().filter(|mailbox| !mailbox.letters.is_empty());
+        let mailbox = slot.mailbox.as_mut().filter(|mailbox| !mailbox.entries.is_empty());
         let is_busy = mailbox.map(|mailbox| mailbox.taken = 0).is_some();
         if !is_busy {
             self.fall_idle(key);
@@ -503,7 +643,7 @@ impl<A: Actor> Shard<A> {
         is_busy
     }
 
-    /// Puts the idle actors to rest that were last used before `before`.
+    /// Evicts the idle actors that were last used before `before`.
     pub(super) fn rest(&mut self, before: Time) {
         let keeps_timer = |key: &Arc<str>| !self.limits.is_durable && self.timers.of(key).next().is_some();
         let rested =
@@ -543,18 +683,18 @@ impl<A: Actor> Slot<A> {
 /// Turns that are still running stop at their next message or wait, also when the node restarts.
 impl<A: Actor> Drop for Shard<A> {
     fn drop(&mut self) {
-        self.tenure.iter().for_each(|tenure| tenure.end());
+        self.shard_lease.iter().for_each(|shard_lease| shard_lease.end());
     }
 }
 
 /// Turns a timer of the actor `key` into a stored message for that actor, with the same id.
 fn as_received<A: Actor>(key: &str, timer: &Timer) -> Received {
-    let body = timer_message::as_stored_message(timer.id, &timer.message).into();
+    let body = stored_value::as_stored_message(timer.id, &timer.message).into();
     let message = StoredMessage { id: timer.id, from: String::new(), to: key.into(), body };
     Received { from_type: A::NAME.into(), message, parked: None }
 }
 
-// A sort inside of `Shard` would be compiled again for each type of actor.
+// These two functions sort. As methods of the generic `Shard`, the sort would be compiled again for each type of actor.
 
 /// Takes the stored timers, the earliest first.
 fn take_timers(handover: &mut Handover) -> Vec<((String, String), StoredTimer)> {
@@ -564,8 +704,8 @@ fn take_timers(handover: &mut Handover) -> Vec<((String, String), StoredTimer)> 
 }
 
 fn waiting_callers(mailboxes: &mut dyn Iterator<Item = &Mailbox>) -> Vec<(Caller, bool)> {
-    let letters = mailboxes.flat_map(|it| it.letters.iter().enumerate().map(|(at, letter)| (letter, at < it.taken)));
-    let mut callers: Vec<_> = letters.filter_map(|(letter, is_taken)| Some((letter.caller()?, is_taken))).collect();
+    let entries = mailboxes.flat_map(|it| it.entries.iter().enumerate().map(|(at, entry)| (entry, at < it.taken)));
+    let mut callers: Vec<_> = entries.filter_map(|(entry, is_taken)| Some((entry.caller()?, is_taken))).collect();
     callers.sort_by_key(|((sender, head), _)| (*sender, head.ticket.number));
     callers
 }

@@ -1,11 +1,12 @@
 //! What the log knows about the database of a type. This is replicated state, so no rule here may ever change.
 //!
-//! Each change is stored in the ledger first. From time to time, a command packs states into a *shipment*, which never
-//! changes. Any node may write it to the database, also twice or late, and a second command then drops it. So a key's
-//! newest state is in the ledger, else in the shipment, else in the database.
+//! The database is written behind the log. Each change is stored in the ledger first. From time to time, a command
+//! packs states into a *shipment*, an immutable batch. Any node may write it to the database, even twice or late, and a
+//! second command then drops it from the log. So the newest state of a key is in the ledger, else in the open shipment,
+//! else in the database.
 //!
-//! Shipments form a chain. The database takes only the next one, and keeps the *head* of the last. A head that the log
-//! does not know shows a database that is older, newer, or another one.
+//! Shipments form a chain. The database accepts only the next one, and keeps the *head* of the last. If the log does
+//! not know that head, the database is older than the log, newer, or of another cluster.
 
 use nodewright::Bytes;
 use serde::{Deserialize, Serialize};
@@ -22,10 +23,12 @@ pub struct Head {
     pub cleared: u64,
 }
 
-/// A stretch in the history of a database server and its standbys. Each promotion begins one with a higher number.
+/// PostgreSQL's timeline: a period in the history of a server and its standbys. Each promotion begins one with a higher
+/// number.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timeline {
-    /// Differs after a restore from a dump, which counts from the start again.
+    /// Identifies the database system. A restore from a dump makes a new one, whose timelines count from the start
+    /// again.
     pub system: u64,
     pub number: u32,
 }
@@ -69,17 +72,17 @@ pub enum ShippingStep {
     /// Moves the states to the ledger, or back to the database.
     Return,
     Resume,
-    /// The states of the database that follow a key, as of a head. There are none behind the last key.
+    /// Imports the page of states after a key, which was read at this head. An empty page is the last one.
     Import(Head, String, Vec<(String, Bytes)>),
     /// The database stays as it is for this time, so that its backup fits one of the cluster.
     Pause(Duration),
     /// An operator accepts a database. The fields are the log's confirmed head, and the database's head.
     Adopt(Head, Head),
-    /// Replaces the log's timeline, if it still is the first one.
+    /// Sets the log's timeline to the second field, if it still equals the first.
     Follow(Option<Timeline>, Timeline),
 }
 
-/// The two heads that the database may have, and its earliest timeline.
+/// The heads that a database which fits the log can have, and its earliest acceptable timeline.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Heads {
     pub(super) confirmed: Head,
@@ -106,7 +109,7 @@ pub(super) struct Shipping {
     packed_ms: u64,
     /// In the time of the state machine. The first step after it makes it zero.
     paused_until_ms: u64,
-    /// A former primary may still have the right head, but must get no shipment.
+    /// The earliest acceptable timeline. A former primary may still have the right head, but must get no shipment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     timeline: Option<Timeline>,
 }
@@ -186,7 +189,7 @@ impl Shipping {
     }
 
     /// Applies the steps that touch no state.
-    pub(super) fn turn(&mut self, step: &ShippingStep, now_ms: u64) {
+    pub(super) fn apply(&mut self, step: &ShippingStep, now_ms: u64) {
         if self.open.is_none() {
             self.packed_ms = now_ms;
         }

@@ -1,9 +1,9 @@
 //! A database for the simulator.
 
 use super::database::{Binding, Database, Failure, LOAD_BYTES, PAGE_BYTES, Query, Rows};
+use super::encoding::PREFIX_BYTES;
 use super::shipping::{Head, Timeline};
 use super::tasks::Boxed;
-use super::versions::PREFIX_BYTES;
 use super::wire::mix;
 use nodewright::{Bytes, NodeHandle};
 use std::collections::{BTreeMap, VecDeque};
@@ -100,7 +100,7 @@ impl Server {
 
     fn answer(&mut self, actor: &'static str, query: Query) -> Result<Rows, Failure> {
         if self.is_down {
-            return Err(Failure::passing("the simulated database is down"));
+            return Err(Failure::transient("the simulated database is down"));
         }
         if self.draw(8) == 0
             && let Some((actor, query)) = self.late.pop_front()
@@ -115,7 +115,7 @@ impl Server {
             }
             _ => return Ok(self.tables.entry(actor).or_default().run(query)),
         }
-        Err(Failure::passing("the simulated database has closed the connection"))
+        Err(Failure::transient("the simulated database has closed the connection"))
     }
 }
 
@@ -132,7 +132,7 @@ impl Table {
                 self.binding = if self.binding == old { Some(new) } else { self.binding };
                 return Rows::default();
             }
-            // A simulated copy is always whole.
+            // A simulated copy never lacks rows.
             Query::AcceptCopy => return Rows::default(),
             Query::AnyState => return Rows::any(!self.states.is_empty()),
             Query::Ship(old, shipment) => {

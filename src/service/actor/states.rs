@@ -1,14 +1,17 @@
-//! Reads stored states wherever they are, and proves that the database fits the log. No actor starts for that.
+//! Reads stored states from the log or the database, without starting an actor.
+//!
+//! Each answer of the database is verified: it must name this cluster, and a [head](super::shipping) that the log
+//! knows. So a restored, foreign or outdated database is refused instead of serving old states.
 
 use super::database::{Binding, Failure, FailureKind, Query, Rows};
 use super::definition::Actor;
+use super::encoding::split_version;
 use super::ledger::Found;
 use super::registry::{Command, Records, Registry};
 use super::settings::{Actors, Limits};
 use super::shipping::{Head, Heads, Phase, ShippingStep, Timeline};
 use super::store::Store;
 use super::tasks::{Boxed, before};
-use super::versions;
 use nodewright::component::Time;
 use nodewright::machine::{Committed, Consistency, Propose, Read, ReadCluster};
 use nodewright::{Bytes, CallError, NodeHandle};
@@ -21,8 +24,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Further attempts at a query that has failed for a moment.
 const RETRIES: usize = 3;
 
-pub(super) const NO_STORE: &str =
-    "these actors keep their states in a database, and this node has none: add `Actors::store`";
+const NO_STORE: &str = "these actors keep their states in a database, and this node has none: add `Actors::store`";
 const ABSENT: &str = "the database lacks the states of these actors: correct its address or its schema, or restore it";
 const ORPHANS: &str = "the database has states of these actors, but not their row with the empty key: restore it";
 const FOREIGN: &str = "the database holds these actors for another cluster: use another database or schema. After a \
@@ -98,7 +100,7 @@ impl States {
         consistency: Consistency,
         read: impl FnOnce(&Records) -> T + Send + 'static,
     ) -> Result<T, CallError> {
-        // The log fills the place before it answers, so nobody waits for the lock.
+        // The log stores the result here before it answers, so the lock is never contended.
         let place = Arc::new(Mutex::new(None));
         let filled = place.clone();
         let look = move |it: &Records| {
@@ -120,7 +122,7 @@ impl States {
         let (is_durable, is_unused, found) = self.read(consistency, look).await?;
         // An empty answer would hide the actors that live in the memory of their hosts.
         if !is_durable {
-            return Err(Failure::lasting(format!("the actors '{}' are not durable: ask them instead", self.name)));
+            return Err(Failure::permanent(format!("the actors '{}' are not durable: ask them instead", self.name)));
         }
         if is_unused && self.store.is_some() {
             self.check_unused().await?;
@@ -140,40 +142,42 @@ impl States {
         }
         let look = move |it: &Records| (it.ledger().shipping().needs_store(), read(it));
         match self.read_durable(consistency, look).await? {
-            (true, _) if self.store.is_none() => Err(Failure::lasting(NO_STORE)),
+            (true, _) if self.store.is_none() => Err(Failure::permanent(NO_STORE)),
             (_, found) => Ok(found),
         }
     }
 
-    /// Proves that this node can use the database, and changes no state.
+    /// Checks that this node can use the database. Changes no state.
     pub(super) async fn check(&self) -> Result<(), Failure> {
         let look = |it: &Records| (it.ledger().shipping().phase().clone(), it.ledger().shipping().heads());
         let (phase, seen): (Phase, Heads) = self.read(Consistency::Stale, look).await?;
         if phase == Phase::Unused {
             return self.check_unused().await;
         }
-        self.proven(Query::Load(Vec::new()), seen).await.map(drop).map_err(|failure| match failure.kind {
+        self.query_verified(Query::Load(Vec::new()), seen).await.map(drop).map_err(|failure| match failure.kind {
             _ if phase != Phase::Returned || seen.open.is_some() => failure,
-            FailureKind::Diverged => Failure::lasting(HAS_LEFT),
+            FailureKind::Diverged => Failure::permanent(HAS_LEFT),
             _ => Failure { why: format!("{}. {NOT_NEEDED}", failure.why), ..failure },
         })
     }
 
-    /// Proves that a log which has never used the database is not outdated by it. The nodes may have new or older folders.
+    /// Checks that the database has no states for a log that has never used it. The log may be new or restored, and the
+    /// database ahead of it.
     ///
-    /// A missing binding may only be hidden, or the schema may be wrong. So the proof is this cluster's own binding.
+    /// A missing binding proves nothing, because it may be hidden, or the schema may be wrong. So this writes the
+    /// binding of this cluster, and reads it back.
     pub(super) async fn check_unused(&self) -> Result<(), Failure> {
         let cluster: u64 = self.cluster().await?;
         let mut binding: Option<Binding> = self.query(Query::Load(Vec::new())).await?.binding;
         if binding.is_none() {
             if cluster == 0 {
-                return Err(Failure::passing("this node has no cluster yet"));
+                return Err(Failure::transient("this node has no cluster yet"));
             }
             self.query(Query::Bind(cluster)).await?;
             binding = self.query(Query::Load(Vec::new())).await?.binding;
         }
-        if binding.ok_or_else(|| Failure::lasting(ORPHANS))? != (Binding { cluster, head: Head::default() }) {
-            self.proven(Query::Load(Vec::new()), Heads::default()).await?;
+        if binding.ok_or_else(|| Failure::permanent(ORPHANS))? != (Binding { cluster, head: Head::default() }) {
+            self.query_verified(Query::Load(Vec::new()), Heads::default()).await?;
         }
         Ok(())
     }
@@ -211,33 +215,33 @@ impl States {
         self.follow(seen.timeline, timeline).await
     }
 
-    /// Runs a query, and trusts its answer.
+    /// Runs a query without verifying its answer.
     pub(super) async fn query(&self, query: Query) -> Result<Rows, Failure> {
         self.query_from(query, None).await
     }
 
     async fn query_from(&self, query: Query, earliest: Option<Timeline>) -> Result<Rows, Failure> {
-        let store = self.store.as_ref().ok_or_else(|| Failure::lasting(NO_STORE))?;
-        let database = store.database().map_err(Failure::lasting)?;
+        let store = self.store.as_ref().ok_or_else(|| Failure::permanent(NO_STORE))?;
+        let database = store.database().map_err(Failure::permanent)?;
         let mut retries = RETRIES;
         loop {
             let answer =
                 before(&self.node, self.until, database.run(&self.node, self.name, query.clone(), earliest)).await;
-            match answer.unwrap_or_else(|| Err(Failure::passing("the database does not answer in time"))) {
-                Err(failure) if !failure.is_lasting && retries > 0 && self.left() > 2 * RETRY_AFTER => retries -= 1,
+            match answer.unwrap_or_else(|| Err(Failure::transient("the database does not answer in time"))) {
+                Err(failure) if !failure.is_permanent && retries > 0 && self.left() > 2 * RETRY_AFTER => retries -= 1,
                 answer => return answer,
             }
             self.node.sleep(RETRY_AFTER).await;
         }
     }
 
-    /// Runs a query that follows a look at the ledger, and proves that the database has all that the ledger had dropped.
-    /// Returns `None` if the states have moved to the log since that look.
-    pub(super) async fn proven(&self, query: Query, seen: Heads) -> Result<Option<Rows>, Failure> {
+    /// Runs a query after the caller has read `seen` from the ledger. Verifies that the database has all shipments that
+    /// the ledger had dropped by then. Returns `None` if the states have moved to the log since.
+    pub(super) async fn query_verified(&self, query: Query, seen: Heads) -> Result<Option<Rows>, Failure> {
         let answer = self.query_current(query, seen).await?;
-        let Binding { cluster, head } = answer.binding.ok_or_else(|| Failure::lasting(ABSENT))?;
+        let Binding { cluster, head } = answer.binding.ok_or_else(|| Failure::permanent(ABSENT))?;
         if cluster != self.cluster().await? {
-            return Err(Failure::lasting(FOREIGN));
+            return Err(Failure::permanent(FOREIGN));
         }
         if !seen.has(head) {
             // Further shipments may have arrived since, or an operator has adopted the database.
@@ -245,14 +249,14 @@ impl States {
             let is_between = seen.newest().number < head.number && head.number < now.confirmed.number;
             if !now.has(head) && !is_between {
                 let why = if head.number < now.confirmed.number { OLDER } else { NEWER };
-                return Err(Failure { kind: FailureKind::Diverged, ..Failure::lasting(why) });
+                return Err(Failure { kind: FailureKind::Diverged, ..Failure::permanent(why) });
             }
         }
         self.accept(seen, &answer).await?;
         Ok((head.cleared <= seen.confirmed.number || seen.has(head)).then_some(answer))
     }
 
-    /// Returns the states of the first keys; at least one.
+    /// Returns the states of a prefix of `keys`, which has at least one key.
     pub(super) async fn load(
         &self,
         keys: Vec<String>,
@@ -266,8 +270,11 @@ impl States {
             let (found, seen) = self.read_states(consistency, look).await?;
             let remote = keys.iter().zip(&found).filter(|(_, found)| matches!(found, Found::InDatabase));
             let remote = Vec::from_iter(remote.map(|(key, _)| key.clone()));
-            let answer =
-                if remote.is_empty() { Some(Rows::default()) } else { self.proven(Query::Load(remote), seen).await? };
+            let answer = if remote.is_empty() {
+                Some(Rows::default())
+            } else {
+                self.query_verified(Query::Load(remote), seen).await?
+            };
             let Some(mut rows) = answer.map(|it| it.rows.into_iter()) else { continue };
             let state = |found| match found {
                 Found::InLog(state) => Some(state),
@@ -289,14 +296,15 @@ impl States {
             };
             let (near, seen) = self.read_states(Consistency::Linearizable, look).await?;
             let far = match seen {
-                Some(seen) => self.proven(query, seen).await?,
+                Some(seen) => self.query_verified(query, seen).await?,
                 None => Some(Rows::default()),
             };
             let Some(far) = far else { continue };
             let mut both = BTreeMap::from_iter(
-                far.rows.into_iter().map(|(key, state)| (key, state.map(|state| versions::split(&state).0))),
+                far.rows.into_iter().map(|(key, state)| (key, state.map(|state| split_version(&state).0))),
             );
-            // Behind the end of a full list, its side may have further keys, or deletions.
+            // A side that has returned a full page may have more keys or tombstones after its last key. So the merged
+            // list is complete only up to there.
             let known_until = [&near, &both].into_iter().filter_map(|it| it.keys().nth(limit - 1)).min().cloned();
             both.extend(near);
             let known = both.into_iter().take_while(|(key, _)| known_until.as_ref().is_none_or(|last| key <= last));

@@ -8,9 +8,10 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Each type stores a later timeline within this time. Afterwards, an operator can adopt an earlier one.
+/// How long the store remembers a timeline. Within this time, each type has recorded a later timeline in its log.
+/// Afterwards, an operator can adopt an earlier one.
 const TIMELINE_MEMORY: Duration = Duration::from_secs(30);
-/// Other hosts may have met a server so much later than this one.
+/// Another host may have last contacted a server this much later than this host.
 const CHECKS_APART: Duration = Duration::from_secs(10);
 
 /// A database for the states of durable actors: see [`Actors::store`](super::Actors::store).
@@ -22,7 +23,7 @@ const CHECKS_APART: Duration = Duration::from_secs(10);
 #[non_exhaustive]
 pub struct Store {
     database: Result<Arc<dyn Database>, &'static str>,
-    /// The latest timeline on which a server has fitted the log of some type, and when it last has.
+    /// The latest timeline of a server that has fitted the log of some type, and when that was last verified.
     timeline: Arc<Mutex<Option<(Timeline, Instant)>>>,
 }
 

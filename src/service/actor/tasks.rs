@@ -3,16 +3,22 @@
 use nodewright::component::Time;
 use nodewright::{CallError, NodeHandle};
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+/// Maximum number of pending probes. They pile up in a runtime that nobody drives, or before a busy blocking pool.
+const PROBES_MAX: usize = 1 << 16;
 
 pub(super) type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Runs futures as tasks of the node, and keeps their results for a component.
 ///
-/// A component that restarts gets a new value, and so none of the old results. Its owner limits the number of tasks.
+/// A restarted component creates a new value, and so gets no old results. The caller must limit the number of tasks.
 pub(super) struct Background<T> {
     node: NodeHandle,
     /// Tells the component that results can be collected.
@@ -43,7 +49,7 @@ impl<T: Send + 'static> Background<T> {
             done.len() == 1
         })));
         self.open += 1;
-        // A task that is refused drops `end`.
+        // If the node refuses the task, `end` is dropped, which reports the failure.
         let _ = self.node.spawn(async move {
             let result = work.await;
             if end.finish(result) {
@@ -68,7 +74,7 @@ type Finish<R, E> = Box<dyn FnOnce(Result<R, E>) -> bool + Send>;
 struct End<R, E: From<CallError>>(Option<Finish<R, E>>);
 
 impl<R, E: From<CallError>> End<R, E> {
-    /// Returns whether the result is the first that waits.
+    /// Returns whether no other result was waiting, so that the component must be notified.
     fn finish(&mut self, result: Result<R, E>) -> bool {
         self.0.take().is_some_and(|finish| finish(result))
     }
@@ -122,4 +128,32 @@ pub(super) fn block_on<T>(work: impl Future<Output = T>) -> T {
             Poll::Pending => std::thread::park(),
         }
     }
+}
+
+/// Detects that a Tokio runtime is shutting down, by spawning empty tasks. Handlers then fail through no fault of their
+/// own.
+///
+/// Each pending probe holds a clone of the `Arc` for its kind, which counts them.
+#[derive(Default)]
+pub(super) struct ShutdownProbes {
+    tasks: Arc<()>,
+    jobs: Arc<()>,
+}
+
+impl ShutdownProbes {
+    /// A runtime closes its task list and its blocking pool in either order, so this probes both. Once closed, each
+    /// cancels new work at once.
+    pub(super) fn is_shutting_down(&self, runtime: &Handle) -> bool {
+        let [task, job] = [&self.tasks, &self.jobs].map(|it| (Arc::strong_count(it) <= PROBES_MAX).then(|| it.clone()));
+        // Tokio panics if the system refuses a thread, which is not the handler's fault either.
+        let pool_is_closed = || job.is_some_and(|job| is_cancelled(runtime.spawn_blocking(|| drop(job))));
+        task.is_some_and(|task| is_cancelled(runtime.spawn(async { drop(task) })))
+            || catch_unwind(AssertUnwindSafe(pool_is_closed)).unwrap_or(true)
+    }
+}
+
+fn is_cancelled(probe: JoinHandle<()>) -> bool {
+    // This may run inside a task of Tokio that has used up its budget, where each poll would be pending.
+    let mut probe = tokio::task::unconstrained(probe);
+    matches!(Pin::new(&mut probe).poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Err(_)))
 }

@@ -1,4 +1,4 @@
-//! Follows the tells of this node, whose callers do not wait for them.
+//! Tracks the outcomes of this node's tells, whose callers do not wait for them, and reports failures to `flush`.
 
 use nodewright::CallError;
 use nodewright::event::Event;
@@ -28,14 +28,15 @@ impl Event for TellFailed {
     const NAME: &'static str = "tell_failed";
 }
 
-/// Serial numbers of tells. All incarnations of a node share them.
+/// Serial numbers of tells. They outlive a restart of the node within its process, so that a later flush can report the
+/// tells that the restart has lost.
 #[derive(Clone, Default)]
 pub(super) struct Unflushed(Arc<Marks>);
 
 #[derive(Default)]
 struct Marks {
     begun: AtomicU64,
-    /// No later tell is open or has failed.
+    /// The highest tell that may be open or may have failed.
     doubtful: AtomicU64,
     /// The caller of a flush has got an error for the tells up to this one.
     reported: AtomicU64,
@@ -43,15 +44,15 @@ struct Marks {
 
 /// The failures of one thread's blocking tells, one for each node and type. A flush of another thread does not clear them.
 #[derive(Clone, Default)]
-pub(super) struct Teller(Arc<Mutex<Vec<OwnFailure>>>);
+pub(super) struct ThreadFailures(Arc<Mutex<Vec<OwnFailure>>>);
 
 type OwnFailure = (Weak<Marks>, CallError);
 
-impl Teller {
+impl ThreadFailures {
     /// Returns `None` while the thread ends.
     pub(super) fn of_this_thread() -> Option<Self> {
-        thread_local!(static OWN: Teller = Teller::default());
-        OWN.try_with(Teller::clone).ok()
+        thread_local!(static OWN: ThreadFailures = ThreadFailures::default());
+        OWN.try_with(ThreadFailures::clone).ok()
     }
 
     fn add(&self, of: &Unflushed, error: &CallError) {
@@ -70,11 +71,13 @@ impl Teller {
 /// A tell without an outcome.
 pub(super) struct OpenTell {
     serial: u64,
-    /// The key in [`Tells::tellers`]. A clone would make two threads share its counter for each tell.
-    teller: Option<usize>,
+    /// The key of its thread in [`Tells::threads`]. Cloning the `Arc` instead would make two threads contend for its
+    /// counter at each tell.
+    thread: Option<usize>,
 }
 
-/// The result of a flush. Later flushes find its failure too, until [`Report::deliver`].
+/// The result of a flush. Its failure counts as reported only after [`Report::deliver`], because the caller may have
+/// timed out.
 pub(super) struct Report {
     failure: Option<CallError>,
     last: u64,
@@ -82,14 +85,15 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// `teller` is the thread of a blocking flush.
-    pub(super) fn deliver(self, teller: Option<Teller>) -> Result<(), CallError> {
+    /// `thread` is the thread of a blocking flush.
+    pub(super) fn deliver(self, thread: Option<ThreadFailures>) -> Result<(), CallError> {
         let Report { failure, last, unflushed } = self;
         if failure.is_some() {
             unflushed.0.reported.fetch_max(last, Ordering::Relaxed);
         }
-        // The failure of another thread may say "not done", although this thread's tell may be done.
-        teller.and_then(|teller| teller.take(&unflushed)).or(failure).map_or(Ok(()), Err)
+        // The thread's own failure comes first. That of another thread may say "not done", although this thread's tell
+        // may be done.
+        thread.and_then(|thread| thread.take(&unflushed)).or(failure).map_or(Ok(()), Err)
     }
 }
 
@@ -97,19 +101,19 @@ impl Report {
 pub(super) struct Tells<W> {
     begun: u64,
     open: u64,
-    /// The first failure, and that of the latest tell, by rising serial numbers.
+    /// At most two failures, by rising serial number: the first, and that of the latest tell.
     failures: Vec<(u64, CallError)>,
     flushes: Vec<Flush<W>>,
     /// By address, the threads that have open tells, and how many.
-    tellers: BTreeMap<usize, (Teller, u64)>,
+    threads: BTreeMap<usize, (ThreadFailures, u64)>,
     unflushed: Unflushed,
 }
 
 /// If a restart of the node drops open tells, their threads learn that.
 impl<W> Drop for Tells<W> {
     fn drop(&mut self) {
-        for (teller, _) in self.tellers.values() {
-            teller.add(&self.unflushed, &CallError::PeerGone(RESTARTED.into()));
+        for (thread, _) in self.threads.values() {
+            thread.add(&self.unflushed, &CallError::PeerGone(RESTARTED.into()));
         }
     }
 }
@@ -125,26 +129,26 @@ impl<W> Tells<W> {
     pub(super) fn new(unflushed: Unflushed) -> Self {
         let failures = vec![(unflushed.0.doubtful.load(Ordering::Relaxed), CallError::PeerGone(RESTARTED.into()))];
         let begun: u64 = unflushed.0.begun.load(Ordering::Relaxed);
-        Tells { begun, open: 0, failures, flushes: Vec::new(), tellers: BTreeMap::new(), unflushed }
+        Tells { begun, open: 0, failures, flushes: Vec::new(), threads: BTreeMap::new(), unflushed }
     }
 
-    pub(super) fn begin(&mut self, teller: Option<Teller>) -> OpenTell {
+    pub(super) fn begin(&mut self, thread: Option<ThreadFailures>) -> OpenTell {
         self.open += 1;
         self.begun += 1;
         self.unflushed.0.begun.store(self.begun, Ordering::Relaxed);
         self.unflushed.0.doubtful.store(self.begun, Ordering::Relaxed);
-        let teller: Option<usize> = teller.map(|teller| {
-            let address: usize = Arc::as_ptr(&teller.0).addr();
-            self.tellers.entry(address).or_insert((teller, 0)).1 += 1;
+        let thread: Option<usize> = thread.map(|thread| {
+            let address: usize = Arc::as_ptr(&thread.0).addr();
+            self.threads.entry(address).or_insert((thread, 0)).1 += 1;
             address
         });
-        OpenTell { serial: self.begun, teller }
+        OpenTell { serial: self.begun, thread }
     }
 
-    pub(super) fn end(&mut self, OpenTell { serial, teller }: OpenTell, failure: Option<&CallError>) {
-        if let Some(Entry::Occupied(mut entry)) = teller.map(|address| self.tellers.entry(address)) {
-            let (teller, open) = entry.get_mut();
-            failure.into_iter().for_each(|error| teller.add(&self.unflushed, error));
+    pub(super) fn end(&mut self, OpenTell { serial, thread }: OpenTell, failure: Option<&CallError>) {
+        if let Some(Entry::Occupied(mut entry)) = thread.map(|address| self.threads.entry(address)) {
+            let (thread, open) = entry.get_mut();
+            failure.into_iter().for_each(|error| thread.add(&self.unflushed, error));
             *open -= 1;
             if *open == 0 {
                 entry.remove();
@@ -183,7 +187,7 @@ impl<W> Tells<W> {
         if self.open == 0 {
             self.unflushed.0.doubtful.store(self.failures.last().map_or(0, |latest| latest.0), Ordering::Relaxed);
         }
-        // This runs after each tell.
+        // The fast path: this method runs after each tell.
         if self.flushes.is_empty() {
             return Vec::new();
         }
@@ -200,22 +204,22 @@ mod tests {
 
     #[test]
     fn each_thread_learns_of_the_tells_that_a_restart_has_dropped() {
-        let (unflushed, [loser, other]) = (Unflushed::default(), [(); 2].map(|()| Teller::default()));
+        let (unflushed, [loser, other]) = (Unflushed::default(), [(); 2].map(|()| ThreadFailures::default()));
         let mut before = Tells::<()>::new(unflushed.clone());
         let (lost, done) = (before.begin(Some(loser.clone())), before.begin(Some(other.clone())));
         before.end(done, None);
         drop((lost, before));
         let mut tells = Tells::new(unflushed);
-        let mut is_well = |teller: &Teller| {
+        let mut is_well = |thread: &ThreadFailures| {
             tells.flush(()).expect("room");
-            tells.complete(|()| false).remove(0).1.deliver(Some(teller.clone())).is_ok()
+            tells.complete(|()| false).remove(0).1.deliver(Some(thread.clone())).is_ok()
         };
         assert_eq!([&other, &other, &loser, &loser].map(&mut is_well), [false, true, false, true]);
     }
 
     #[test]
     fn a_thread_gets_the_failure_of_its_own_tell_and_not_an_earlier_one() {
-        let (mut tells, threads) = (Tells::new(Unflushed::default()), [(); 2].map(|()| Teller::default()));
+        let (mut tells, threads) = (Tells::new(Unflushed::default()), [(); 2].map(|()| ThreadFailures::default()));
         let failures = [CallError::Refused("no".into()), CallError::PeerGone("perhaps".into())];
         for (thread, failure) in threads.iter().zip(&failures) {
             let tell = tells.begin(Some(thread.clone()));

@@ -1,6 +1,8 @@
-//! The timers of the actors in one shard.
+//! The timers of the actors in one shard, and the conversion of their times.
+//!
+//! A timer has a local time, at which it fires, and a stored time in the ledger, by which the next owner schedules and
+//! orders it.
 
-use super::clock::Clock;
 use super::retries::{Cause, Retries};
 use nodewright::Bytes;
 use nodewright::component::Time;
@@ -9,9 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How far the stored time of a running timer may lie ahead. The next owner waits for such timers.
+/// How far the stored time of a timer may still lie in the future when its handler begins. The next owner waits for
+/// such timers before it opens the shard.
 pub(super) const DELAY_MAX_MS: u64 = 100;
-/// A new timer is stored behind so many of its actor's timers. The earlier ones are stored before these already.
+/// A new timer's stored time is compared with that of so many predecessors of the same actor. The earlier ones are
+/// already ordered before these.
 const PREDECESSORS_MAX: usize = 32;
 
 /// An event: the message of a [timer](super::ActorContext::set_timer) was not handled to its end on this node.
@@ -45,7 +49,7 @@ pub(super) struct Timer {
     pub(super) due: Time,
     /// The stored time, by which the next owner orders the timers. A new timer gets it from [`Timers::stored_time`].
     pub(super) due_ms: u64,
-    /// Whether `due` was computed from the stored time.
+    /// Whether the timer comes from a former owner, so that `due` was computed from the stored time.
     pub(super) is_inherited: bool,
     pub(super) message: Bytes,
 }
@@ -103,7 +107,8 @@ impl Timers {
         }
     }
 
-    /// Returns the time to store for a new timer. `estimate_ms` is too coarse to keep it behind the actor's earlier ones.
+    /// Returns the time to store for a new timer. `estimate_ms` alone is too coarse to keep the timer after the actor's
+    /// earlier ones.
     pub(super) fn stored_time(&self, key: &Arc<str>, name: &Arc<str>, due: Time, estimate_ms: u64) -> u64 {
         let earlier = self.by_due.before(key, due.0, name).filter(|other| *other != name).take(PREDECESSORS_MAX);
         earlier
@@ -113,7 +118,8 @@ impl Timers {
             .min(estimate_ms + DELAY_MAX_MS)
     }
 
-    /// Makes sure that the next owner would find a due timer overdue, and first. Returns the timer if that has changed it.
+    /// Lowers the stored time of a timer that is about to run, so that the next owner would find it overdue and run it
+    /// first. Returns the timer if it has changed, and must be stored.
     pub(super) fn promote(&mut self, key: &Arc<str>, name: &Arc<str>, now_ms: u64) -> Option<Timer> {
         let (first_ms, first_name): (u64, &Arc<str>) = self.by_stored_time.of(key).next()?;
         if first_name == name && first_ms <= now_ms + DELAY_MAX_MS {
@@ -185,6 +191,42 @@ impl Timers {
         let due = self.by_due.of(key).take_while(|(due, _)| *due <= now.0);
         let fired = due.filter_map(|(due, name)| self.unfired.take(&(Time(due), (key.clone(), name.clone()))));
         fired.map(|(_, name)| (name.1.clone(), self.table[&name].clone())).collect()
+    }
+}
+
+/// Converts between this node's clock and the time of the replicated state machine, in which timers are stored.
+///
+/// One command serves as the reference: the log gave it the time `machine` at some local moment between `proposed_at`
+/// and `decided_at`. Each conversion assumes the end of this interval that makes a timer fire later, never earlier.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Clock {
+    pub(super) machine: Duration,
+    /// The time of this node's last command. No later owner starts before it, whatever the wall clocks say.
+    pub(super) logged: Duration,
+    pub(super) proposed_at: Time,
+    pub(super) decided_at: Time,
+}
+
+impl Clock {
+    /// Returns this clock, moved forward if it lags behind the fact that the state machine had reached `machine` at
+    /// `now`. Use the result only for [`Clock::to_local`].
+    pub(super) fn at_least(self, machine: Duration, now: Time) -> Self {
+        let is_behind = self.machine + now.since(self.decided_at) < machine;
+        if is_behind { Clock { machine, decided_at: now, ..self } } else { self }
+    }
+
+    pub(super) fn to_local(self, machine_ms: u64) -> Time {
+        self.decided_at + Duration::from_millis(machine_ms).saturating_sub(self.machine)
+    }
+
+    /// Returns a lower bound of the time of the state machine at `now`.
+    pub(super) fn reached_ms(self, now: Time) -> u64 {
+        (self.machine + now.since(self.decided_at)).as_millis() as u64
+    }
+
+    pub(super) fn to_machine_ms(self, local: Time) -> u64 {
+        // The time of the machine is rounded down, and a timer must not fire early.
+        (self.machine + local.since(self.proposed_at)).as_millis() as u64 + 2
     }
 }
 

@@ -1,21 +1,21 @@
 //! One turn of one actor: runs the user's code for some messages, and catches its panics.
+//!
+//! A turn runs on a thread of the [pool](super::pool), and owns the actor's state meanwhile. It only returns results;
+//! the shard applies and stores them.
 
 use super::LOG;
-use super::contained::Contained;
-use super::definition::{Actor, ActorContext, SendWish, Wishes, check_key, message_id};
-use super::fingerprint;
-use super::halt::Underway;
-use super::ledger::{RECORD_BYTES, Receipt};
-use super::mail::StoredMessage;
-use super::message_marks::decode_exactly;
+use super::dedup::fingerprint_of;
+use super::definition::{Actor, ActorContext, Contained, Effects, SendEffect, check_key, message_id};
+use super::drain::ActiveTurn;
+use super::encoding::{decode_exactly, split_version};
+use super::lease::ShardLease;
+use super::ledger::{RECORD_BYTES, Receipt, StoredMessage};
 use super::origin::Origin;
-use super::post::FullReceivers;
 use super::retries::Cause;
 use super::settings::Actors;
-use super::tenure::Tenure;
-use super::timer_message::{self, STORED_MESSAGE};
+use super::stored_messages::FullReceivers;
+use super::stored_value::{self, STORED_MESSAGE};
 use super::timers::Timer;
-use super::versions;
 use super::waking::{Wait, Wakes};
 use super::wire::{BODY_BYTES_MAX, CHANGE_BYTES_MAX, Outcome, records, wide_hash};
 use nodewright::component::{Time, panic_text};
@@ -30,17 +30,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// [`CHANGE_BYTES_MAX`] with the key and the numbers that each timer has in the command.
+/// The limit for a change together with the overhead of its timers in the command: the actor's key and
+/// [`TIMER_NUMBERS_BYTES`] each. [`CHANGE_BYTES_MAX`] does not count that overhead.
 const WRITE_BYTES_MAX: usize = 1000 << 10;
 const TIMER_NUMBERS_BYTES: usize = 34;
 /// Maximum length of the name of a timer.
 const TIMER_NAME_BYTES_MAX: usize = 4096;
 /// The shortest sleep for a deadline, so that an early alarm does not repeat at once.
-const NAP_MIN: Duration = Duration::from_millis(1);
+const SLEEP_MIN: Duration = Duration::from_millis(1);
 
 thread_local!(static ASK_DEPTH: Cell<u8> = const { Cell::new(0) });
 
-/// Returns the [depth](super::halt) of an ask that this thread makes now.
+/// Returns the [depth](super::drain) of an ask that this thread makes now.
 pub(super) fn ask_depth() -> u8 {
     ASK_DEPTH.get()
 }
@@ -122,9 +123,10 @@ pub(super) struct Handled {
     pub(super) state: Option<Bytes>,
     pub(super) forgets: bool,
     pub(super) timers: Vec<(Arc<str>, Option<Timer>)>,
-    /// Each stored message with the type of its receiver. Its id is still a hash of its cause, ends and content.
+    /// Each stored message, with the type of its receiver. Its id is provisional: a hash of its cause, sender, receiver
+    /// and content.
     pub(super) sent: Vec<(&'static str, StoredMessage)>,
-    /// That of a handled message with an idempotency key.
+    /// The receipt, if the message has an idempotency key.
     pub(super) receipt: Option<Box<Receipt>>,
     /// Why the message has failed or was refused. It has no meaning after a success.
     pub(super) cause: Cause,
@@ -155,8 +157,8 @@ impl Failure {
     }
 }
 
-/// What the component knows of a turn that is elsewhere: its progress, its key and its tenure.
-pub(super) type Sighting = (Underway, Arc<str>, Arc<Tenure>);
+/// What the component knows about a turn that it does not hold: its progress, its key and its lease.
+pub(super) type TurnInfo = (ActiveTurn, Arc<str>, Arc<ShardLease>);
 
 type Returned<A> = (Contained<A>, ActorContext<A>, <A as Actor>::Answer);
 
@@ -187,7 +189,7 @@ impl<A: Actor> Running<A> {
 
     fn wake_at_deadline(&mut self, node: &NodeHandle, cx: &mut Context<'_>) {
         let Some(deadline) = self.deadline else { return };
-        let alarm = self.alarm.get_or_insert_with(|| Box::pin(node.sleep(deadline.since(node.now()).max(NAP_MIN))));
+        let alarm = self.alarm.get_or_insert_with(|| Box::pin(node.sleep(deadline.since(node.now()).max(SLEEP_MIN))));
         if alarm.as_mut().poll(cx).is_ready() {
             self.alarm = None;
             cx.waker().wake_by_ref();
@@ -198,14 +200,14 @@ impl<A: Actor> Running<A> {
 pub(super) struct Turn<A: Actor> {
     shard: u16,
     key: Arc<str>,
-    tenure: Arc<Tenure>,
+    shard_lease: Arc<ShardLease>,
     state: State<A>,
     /// The encoded state of a durable actor before the next or the running message.
     saved: Option<Bytes>,
     inputs: VecDeque<Input>,
     /// Whether the first input is a timer or a stored message. No other input can be one.
-    begins_uncalled: bool,
-    /// That of the first input, and then of the one that has begun last.
+    begins_without_caller: bool,
+    /// The [depth](super::drain) of the input that has begun last; at first, that of the first input.
     depth: u8,
     full_receivers: Option<FullReceivers>,
     running: Option<Running<A>>,
@@ -218,7 +220,7 @@ impl<A: Actor> Turn<A> {
     pub(super) fn new(
         shard: u16,
         key: Arc<str>,
-        tenure: Arc<Tenure>,
+        shard_lease: Arc<ShardLease>,
         state: State<A>,
         inputs: VecDeque<Input>,
     ) -> Self {
@@ -230,17 +232,17 @@ impl<A: Actor> Turn<A> {
             }
             other => (other, None),
         };
-        let begins_uncalled: bool =
+        let begins_without_caller: bool =
             inputs.front().is_some_and(|it| matches!(it.kind, InputKind::Timer | InputKind::Stored));
         let depth: u8 = inputs.front().map_or(0, |it| it.depth);
         Turn {
             shard,
             key,
-            tenure,
+            shard_lease,
             state,
             saved,
             inputs,
-            begins_uncalled,
+            begins_without_caller,
             depth,
             full_receivers: None,
             running: None,
@@ -254,18 +256,18 @@ impl<A: Actor> Turn<A> {
         self.full_receivers = full_receivers;
     }
 
-    pub(super) fn place(&self) -> (u16, &Arc<str>, &Arc<Tenure>) {
-        (self.shard, &self.key, &self.tenure)
+    pub(super) fn place(&self) -> (u16, &Arc<str>, &Arc<ShardLease>) {
+        (self.shard, &self.key, &self.shard_lease)
     }
 
-    pub(super) fn sighting(&self, start: Time) -> Sighting {
-        (self.underway(start), self.key.clone(), self.tenure.clone())
+    pub(super) fn info(&self, start: Time) -> TurnInfo {
+        (self.active(start), self.key.clone(), self.shard_lease.clone())
     }
 
     /// A turn that has waited keeps the start of its wait.
-    pub(super) fn underway(&self, start: Time) -> Underway {
+    pub(super) fn active(&self, start: Time) -> ActiveTurn {
         let start: Time = self.wait.as_ref().map_or(start, |wait| wait.start());
-        Underway { shard: self.shard, start, depth: self.depth }
+        ActiveTurn { shard: self.shard, start, depth: self.depth }
     }
 
     pub(super) fn wait(&self) -> Option<&Arc<Wait>> {
@@ -286,7 +288,7 @@ impl<A: Actor> Turn<A> {
     pub(super) fn excuse_failure(&mut self, has_ended: impl FnOnce() -> bool) -> bool {
         // The failure of a start function is a refusal.
         let is_failure = |it: &&mut Handled| -> bool { matches!(it.outcome, Outcome::Failed(_) | Outcome::Refused(_)) };
-        let failure = self.handled.first_mut().filter(is_failure).filter(|_| self.begins_uncalled && has_ended());
+        let failure = self.handled.first_mut().filter(is_failure).filter(|_| self.begins_without_caller && has_ended());
         failure.map(|it| it.cause = Cause::Blocked).is_some()
     }
 
@@ -320,7 +322,7 @@ impl<A: Actor> Turn<A> {
             }
         }
         let waker: Waker = self.wait.get_or_insert_with(|| wakes.begin_wait(now)).begin_poll();
-        if self.tenure.is_valid(now) {
+        if self.shard_lease.is_valid(now) {
             _ = self.resume(settings, node, now, &mut Context::from_waker(&waker));
         } else {
             self.running.take().into_iter().for_each(drop_handler);
@@ -330,7 +332,7 @@ impl<A: Actor> Turn<A> {
 
     fn handle_inputs(&mut self, settings: &Actors<A>, node: &NodeHandle, mut now: Time, until: Time) -> Time {
         let mut stored_bytes = 0;
-        while self.tenure.is_valid(now)
+        while self.shard_lease.is_valid(now)
             && let Some(input) = self.inputs.pop_front()
         {
             self.depth = input.depth;
@@ -372,14 +374,15 @@ impl<A: Actor> Turn<A> {
         Handled { forgets: true, ..Outcome::found(has_state).into() }
     }
 
-    /// A live actor needs nothing: its first message has stored the migrated state.
+    /// Migrates a stored state without running a handler. A live actor needs nothing: its first message has stored the
+    /// migrated state.
     fn migrate(&mut self, settings: &Actors<A>, input: &Input) -> Result<Handled, String> {
         let version = settings.limits.version;
         if records::<u128>(&input.message).next() != Some(version.into()) {
             return Err(format!("its host has version {version}: run this program on all hosts first"));
         }
         match (&mut self.state, &settings.codec) {
-            (State::Stored(bytes), Some(codec)) if versions::split(bytes).0 != version => {
+            (State::Stored(bytes), Some(codec)) if split_version(bytes).0 != version => {
                 let state = codec.encode(&codec.decode(bytes, settings)?, settings)?;
                 if state.len() > CHANGE_BYTES_MAX {
                     return Err(format!(
@@ -405,14 +408,14 @@ impl<A: Actor> Turn<A> {
         message: A::Message,
         now: Time,
     ) -> Result<Running<A>, String> {
-        let fingerprint = input.has_idempotency_key.then(|| fingerprint::of(&input.message, &message));
+        let fingerprint = input.has_idempotency_key.then(|| fingerprint_of(&input.message, &message));
         // If one of the next steps fails, the state stays as it is.
         match (&self.state, &settings.codec) {
             (State::Live { .. }, _) => {}
             (State::Stored(bytes), Some(codec)) => {
                 let actor = codec.decode(bytes, settings)?;
                 // A migration, or a default that the decoder has filled in, then counts as a change.
-                let is_migrated = versions::split(bytes).0 != settings.limits.version;
+                let is_migrated = split_version(bytes).0 != settings.limits.version;
                 self.saved = (settings.limits.stores_first_state || is_migrated).then(|| Bytes::clone(bytes));
                 self.state = State::Live { actor, is_stored: true };
             }
@@ -456,7 +459,7 @@ impl<A: Actor> Turn<A> {
 
     fn resume(&mut self, settings: &Actors<A>, node: &NodeHandle, now: Time, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mut running) = self.running.take() else { return Poll::Ready(()) };
-        let _entered = running.origin.as_ref().map(|origin| origin.enter(&self.tenure, now));
+        let _entered = running.origin.as_ref().map(|origin| origin.enter(&self.shard_lease, now));
         let outer_depth: u8 = ASK_DEPTH.replace(self.depth.saturating_add(1));
         let polled: Result<Option<Handled>, Failure> = guarded(|| {
             running.deadline.take_if(|_| planted!(settings.limits.mutant, LateHandlersStore));
@@ -492,9 +495,9 @@ impl<A: Actor> Turn<A> {
         running: &Running<A>,
     ) -> Result<Handled, Failure> {
         let (actor, cx, value) = returned;
-        let (letter_id, Wishes { failure, forgets, timers: wished, sent }) = cx.into_wishes();
+        let (local_id, Effects { failure, forgets, timers: timer_effects, sent }) = cx.into_effects();
         failure.map_or(Ok(()), |why| Err(Failure::temporary(why)))?;
-        let address = |wish| self.address(settings, running, letter_id, wish);
+        let address = |effect| self.address(settings, running, local_id, effect);
         let sent: Vec<(&str, StoredMessage)> = sent.into_iter().map(address).collect::<Result<_, Failure>>()?;
         let sent_bytes: usize = sent.iter().map(|(_, message)| message.bytes()).sum();
         let answer = match running.wants_answer {
@@ -503,20 +506,21 @@ impl<A: Actor> Turn<A> {
         };
         let mut receipt = running.fingerprint.map(|about| Box::new(Receipt { about, answer: answer.clone() }));
         let (mut timers, mut timer_bytes, mut frame_bytes) = (Vec::new(), 0, 0);
-        for (name, wish) in wished {
-            // The write that ends a timer also has its name, beside a state of the full size.
-            if wish.is_some() && name.len() > TIMER_NAME_BYTES_MAX {
+        for (name, effect) in timer_effects {
+            // The write that later removes the timer contains its name, perhaps beside a state of the maximum size. It
+            // must still fit into a command.
+            if effect.is_some() && name.len() > TIMER_NAME_BYTES_MAX {
                 return Err(format!(
                     "a timer's name has {} bytes, and the limit is {TIMER_NAME_BYTES_MAX}",
                     name.len()
                 )
                 .into());
             }
-            let timer = wish.map(|(after, message)| {
+            let timer = effect.map(|(after, message)| {
                 // A handler that runs again for one message gives its timers the same ids.
-                let id = wide_hash(&[&letter_id.to_le_bytes(), name.as_bytes()]);
+                let id = wide_hash(&[&local_id.to_le_bytes(), name.as_bytes()]);
                 let encoded = match settings.limits.is_durable {
-                    true => timer_message::encode(A::ENCODING, id, &message),
+                    true => stored_value::encode(A::ENCODING, id, &message),
                     false => A::ENCODING.to_bytes(&message),
                 };
                 let message = Bytes::from(limited("a timer's message", encoded)?);
@@ -531,15 +535,16 @@ impl<A: Actor> Turn<A> {
         let mut state = None;
         if let (Some(codec), Some(before)) = (&settings.codec, &self.saved) {
             let after = if forgets { Vec::new() } else { codec.encode(&actor, settings)? };
-            // The start function may give another state next time, but each run of a timer must see the same.
+            // If the handler has set a timer or sent a message, even an unchanged first state is stored. The start
+            // function may return another state next time, but each run of a timer must see the same.
             let goes_on = timers.iter().any(|(_, timer)| timer.is_some()) || !sent.is_empty();
-            let keeps_first = || settings.limits.stores_first_state || goes_on && has_fields(versions::split(&after).1);
+            let keeps_first = || settings.limits.stores_first_state || goes_on && has_fields(split_version(&after).1);
             let has_changed = !forgets && (after != *before || !running.is_stored && keeps_first());
             let is_written = has_changed || forgets || goes_on || !timers.is_empty() || running.fingerprint.is_some();
             let bytes = after.len() + answer.len() + timer_bytes + sent_bytes;
             if let Some(receipt) = receipt.as_mut().filter(|_| A::ENCODING == Encoding::Compact && !answer.is_empty()) {
-                // The names are small, and fit between our limits and that of the log.
-                receipt.answer = timer_message::kept_answer(&answer, &value).into();
+                // This adds a few hundred bytes at most, which fit between our limit and that of the log.
+                receipt.answer = stored_value::kept_answer(&answer, &value).into();
             }
             let bytes = if bytes + frame_bytes > WRITE_BYTES_MAX { bytes + frame_bytes } else { bytes };
             if is_written && bytes > CHANGE_BYTES_MAX {
@@ -580,7 +585,7 @@ impl<A: Actor> Turn<A> {
         settings: &Actors<A>,
         running: &Running<A>,
         id: u128,
-        (to_type, to, body): SendWish,
+        (to_type, to, body): SendEffect,
     ) -> Result<(&'static str, StoredMessage), Failure> {
         if !settings.limits.is_durable {
             let why = "only durable actors can send stored messages: add `.durable()`, or use `tell_async`";
@@ -621,9 +626,9 @@ impl<A: Actor> Turn<A> {
 fn decode_message<A: Actor>(settings: &Actors<A>, input: &Input) -> Result<A::Message, String> {
     let message = match A::ENCODING {
         encoding if input.kind == InputKind::Timer && settings.limits.is_durable => {
-            timer_message::decode(encoding, input.id, &input.message)
+            stored_value::decode(encoding, input.id, &input.message)
         }
-        encoding if input.kind == InputKind::Stored => timer_message::decode(encoding, STORED_MESSAGE, &input.message),
+        encoding if input.kind == InputKind::Stored => stored_value::decode(encoding, STORED_MESSAGE, &input.message),
         // A field that this program does not know may change what the message means.
         _ if settings.limits.is_durable => decode_exactly::<A>(&input.message),
         encoding => encoding.from_bytes(&input.message),
@@ -638,7 +643,8 @@ fn drop_handler<A: Actor>(running: Running<A>) {
     let _ = catch_unwind(AssertUnwindSafe(|| drop(running)));
 }
 
-/// Returns whether an encoded state has any content. Actors that only carry timers need no room afterwards.
+/// Returns whether an encoded state has any content. An actor that only runs timers has none, and should leave no state
+/// behind.
 fn has_fields(state: &[u8]) -> bool {
     let fields = Encoding::SelfDescribing.from_bytes::<Option<BTreeMap<String, IgnoredAny>>>(state);
     !fields.is_ok_and(|fields| fields.is_none_or(|fields| fields.is_empty()))

@@ -1,4 +1,7 @@
-//! The wakers of handlers that wait. Any thread may use them, so they only note a number, and a task tells the component.
+//! The wakers of suspended handlers.
+//!
+//! Any thread may call a waker. So a waker only notes the number of its handler, and one task for each type of actors
+//! tells the component.
 
 use nodewright::NodeHandle;
 use nodewright::component::Time;
@@ -57,7 +60,7 @@ struct News {
     woken: Vec<u64>,
     /// The waker of the task, while that sleeps.
     task: Option<Waker>,
-    /// What the task drops when it ends.
+    /// Set when the component ends: the waiting handlers, for the task to drop.
     remains: Option<Box<dyn Send>>,
 }
 

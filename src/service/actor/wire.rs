@@ -21,7 +21,7 @@ pub enum Batch {
     /// The requests of level 2, which no host serves any more. The variant keeps the numbers of the others.
     Requests,
     Responses,
-    /// Each record has a [`RequestHead`], a key, a message and a [`Rider`]. Their sender answers a probe.
+    /// Each record has a [`RequestHead`], a key, a message and a [`RequestExtension`]. Their sender answers a probe.
     HeldRequests,
     /// Asks a sender for an echo. It has no body.
     Probe,
@@ -29,7 +29,8 @@ pub enum Batch {
     Echo,
 }
 
-/// The open calls that [may have a twin](RequestHead::may_have_twin), by shard and number, with their remaining milliseconds.
+/// The open calls that [may be duplicates](RequestHead::may_be_duplicate), by shard and number, with their remaining
+/// milliseconds.
 pub(super) type OpenCalls = BTreeMap<(u16, u64), u32>;
 
 /// Names one attempt of a call. A sender numbers its calls in each shard.
@@ -43,7 +44,7 @@ pub struct Ticket {
 #[derive(Serialize, Deserialize, Clone, Copy)]
 pub struct RequestHead {
     pub ticket: Ticket,
-    /// The sender's lowest open number in the shard. It never repeats a lower one.
+    /// The sender's lowest open number in the shard. It never repeats a call below it, so those receipts can go.
     pub floor: u64,
     pub timeout_ms: u32,
     pub is_tell: bool,
@@ -53,24 +54,26 @@ pub struct RequestHead {
 }
 
 impl RequestHead {
-    /// Returns whether another request may stand for the same message.
-    pub(super) fn may_have_twin(&self) -> bool {
+    /// Returns whether another request may have carried the same message.
+    pub(super) fn may_be_duplicate(&self) -> bool {
         self.is_repeat || self.idempotency_key.is_some()
     }
 }
 
 /// What a request asks for. Unless a handler runs, the answer is one byte: whether there was something to do.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Default)]
-pub enum Errand {
+pub enum RequestKind {
     #[default]
     Handle,
     Delete,
-    /// The message is the wanted version.
+    /// Migrates the stored state. The message is the wanted version.
     Migrate,
-    /// The message is a [`Parcel`](super::inbox::Parcel). For the answer, see [`Outcome::accepted`].
+    /// Stores the messages of a [`MessageBatch`](super::inbox::MessageBatch). For the answer, see
+    /// [`Outcome::accepted`].
     Accept,
-    /// The message is the id of a parked one.
+    /// Queues a parked message again. The message is its id.
     Retry,
+    /// Deletes a parked message. The message is its id.
     Drop,
     /// As `Handle`, with the number of handlers that wait for this request.
     HandleNested(u8),
@@ -78,11 +81,13 @@ pub enum Errand {
 
 /// What a request has beside its head, its key and its message.
 #[derive(Serialize, Deserialize, Default)]
-pub struct Rider {
-    pub errand: Errand,
+pub struct RequestExtension {
+    #[serde(rename = "errand")]
+    pub kind: RequestKind,
     /// An ask inherits these from the handlers that have led to it.
     pub holds: Vec<Hold>,
-    /// How long after the call's deadline the keys of their other runs are surely held. `None` if they set no limit.
+    /// For how long after the call's deadline the keys from other runs of those handlers are certainly held. `None` if
+    /// there is no such limit.
     pub grace_ms: Option<u32>,
 }
 
@@ -105,12 +110,12 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Returns the answer to an [`Errand`].
+    /// Returns the answer to a request that runs no handler.
     pub(super) fn found(is_found: bool) -> Self {
         Outcome::Done(Bytes::from_static(if is_found { &[1] } else { &[0] }))
     }
 
-    /// As [`Outcome::found`], followed by a record for each key with an [allowance](super::shares). Version 0.3 ignores these.
+    /// As [`Outcome::found`], followed by a record for each key with an [allowance](super::inbox). Version 0.3 ignores these.
     pub(super) fn accepted(is_found: bool, allowances: &BTreeMap<String, u64>) -> Self {
         let mut answer = vec![u8::from(is_found)];
         for allowance in allowances {
@@ -138,14 +143,21 @@ pub(super) fn records<'a, T: Deserialize<'a>>(mut body: &'a [u8]) -> impl Iterat
     })
 }
 
-/// Collects records in batches, for each receiver in their order.
+/// Collects records into the bodies of batches, in their order for each receiver.
 #[derive(Default)]
-pub(super) struct Outbox(Vec<(Incarnation, Vec<u8>)>);
+pub(super) struct BatchWriter(Vec<(Incarnation, Vec<u8>)>);
 
-impl Outbox {
+impl BatchWriter {
     /// Adds a record of [`Batch::HeldRequests`].
-    pub(super) fn request(&mut self, to: Incarnation, head: &RequestHead, key: &str, message: &[u8], rider: &Rider) {
-        self.put(to, &(head, key, Raw(message), rider));
+    pub(super) fn request(
+        &mut self,
+        to: Incarnation,
+        head: &RequestHead,
+        key: &str,
+        message: &[u8],
+        extension: &RequestExtension,
+    ) {
+        self.put(to, &(head, key, Raw(message), extension));
     }
 
     pub(super) fn echo(&mut self, to: Incarnation, calls: &OpenCalls) {

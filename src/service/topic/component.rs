@@ -2,14 +2,13 @@
 //!
 //! ```text
 //! subscriber                 publisher
-//!   Subscribe(topics)  -->                     the first one is also the greeting
-//!                      <--   Confirm(ages)     how long ago it last published without knowing
-//!                      <--   Published ..      or Skipped, after a full link
+//!   Subscribe(topics)  -->                     the first one, the *greeting*, lists all its topics
+//!                      <--   Confirm(ages)     when it last published there, unaware of the subscriber
+//!                      <--   Published ..      or Skipped, for messages that found the link full
 //! ```
 
-use super::queue::{MissedReason, Writer};
 use super::subscribers::Subscribers;
-use super::window::{UNACKNOWLEDGED_MAX, Window};
+use super::subscription::{MissedReason, Writer};
 use nodewright::component::{
     Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, PeerRole, Reply,
     RestartPolicy, RunMode, Time, To,
@@ -20,7 +19,7 @@ use nodewright::id::{Incarnation, NodeId};
 use nodewright::overview::Gauges;
 use nodewright::{Bytes, CallError, Suspicion};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -30,6 +29,8 @@ const TOPICS_MAX: usize = 16_384;
 /// After the start, calls wait at most this long for the greetings of the other nodes.
 const GREETING_TIME: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_millis(250);
+/// Maximum number of unacknowledged bytes for one peer. One topic gets at most half of them.
+const UNACKNOWLEDGED_MAX: u64 = 32 << 20;
 
 #[derive(Serialize, Deserialize)]
 pub enum Message {
@@ -44,26 +45,28 @@ pub enum Message {
     Goodbye,
 }
 
-/// What the incarnations of a node share with its callbacks. The lock is never contended: it only makes that possible.
+/// The state that outlives a restart of the node, shared with its callbacks. The lock is never contended; it is needed
+/// only for that sharing.
 #[derive(Default)]
-pub(super) struct Lasting {
+pub(super) struct Shared {
     subscribers: Mutex<Subscribers>,
-    /// A [`CallbacksDue`] is on its way.
-    is_ringing: AtomicBool,
+    /// A [`CallbacksDue`] was published, and the callbacks have not begun to read yet.
+    is_event_pending: AtomicBool,
 }
 
-impl Lasting {
+impl Shared {
     pub(super) fn subscribers(&self) -> MutexGuard<'_, Subscribers> {
         self.subscribers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The callbacks begin to read, so later entries need another event.
-    pub(super) fn answer_ring(&self) {
-        self.is_ringing.store(false, Ordering::SeqCst);
+    /// Call this before the callbacks read their queues. An entry that arrives later then causes another event, and is
+    /// not left waiting.
+    pub(super) fn clear_pending_event(&self) {
+        self.is_event_pending.store(false, Ordering::SeqCst);
     }
 }
 
-/// The queues of callbacks have entries.
+/// An event: the queues of callbacks have entries.
 #[derive(Debug)]
 pub(super) struct CallbacksDue;
 
@@ -86,15 +89,16 @@ struct Peer {
 }
 
 pub(super) struct TopicHost {
-    lasting: Arc<Lasting>,
+    shared: Arc<Shared>,
     peers: BTreeMap<Incarnation, Peer>,
     met_voters: BTreeSet<NodeId>,
-    /// The number of greetings that end the wait after the start; `None` once it has ended.
+    /// After the start, calls wait for so many greetings. `None` once that wait is over.
     awaited: Option<usize>,
     started: Time,
     subscribing: Vec<(String, Reply<Subscribe>)>,
     published_at: BTreeMap<String, Time>,
-    /// The latest time that was dropped from `published_at`.
+    /// `published_at` is cleared when it is full. This is the latest time that it had then, which stands in for each
+    /// topic that it lacks.
     forgotten_at: Option<Time>,
     published: u64,
     sent: u64,
@@ -114,7 +118,8 @@ impl Peer {
         self.send(to, &Message::Subscribe(topics), &[], cx);
     }
 
-    /// Reports the gaps of the topics that have room again, before their next messages; or all gaps.
+    /// Reports the skipped messages of each topic that may send again, so that the gap arrives before its next message.
+    /// With `reports_all`, reports those of all topics.
     fn report_skipped(&mut self, to: Incarnation, reports_all: bool, cx: Cx<'_, '_>) {
         let skipped =
             Vec::from_iter(self.skipped.extract_if(.., |topic, _| reports_all || self.window.has_room(topic)));
@@ -125,10 +130,10 @@ impl Peer {
 }
 
 impl TopicHost {
-    pub(super) fn new(lasting: Arc<Lasting>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
         let (peers, started, subscribing, published_at, forgotten_at, published, sent, shown) = Default::default();
         TopicHost {
-            lasting,
+            shared,
             peers,
             met_voters: BTreeSet::new(),
             awaited: Some(1),
@@ -144,12 +149,13 @@ impl TopicHost {
 
     fn receive(&mut self, from: Incarnation, message: Message, body: &Bytes, cx: Cx<'_, '_>) {
         let (Some(peer), now) = (self.peers.get_mut(&from), cx.now()) else { return };
-        let mut subscribers = self.lasting.subscribers();
+        let mut subscribers = self.shared.subscribers();
         peer.has_said_goodbye = matches!(message, Message::Goodbye);
         match message {
             Message::Subscribe(topics) => {
                 peer.has_greeted = true;
-                // An earlier incarnation of that voter may have published while the two nodes could not meet.
+                // This node meets that voter late. An earlier incarnation of it may have published while the two were
+                // not connected.
                 let is_voter = cx.members().current(from).is_some_and(|it| it.role == PeerRole::Voter);
                 if is_voter && self.met_voters.insert(from.node) && now.since(self.started) > GREETING_TIME {
                     subscribers.miss_all(&MissedReason::Unknown);
@@ -185,17 +191,18 @@ impl TopicHost {
         }
     }
 
-    /// Tells all subscribers: a failed node may have published to any topic.
-    fn write_off(&mut self, peer: Incarnation) {
-        // Also after an earlier report: the peer may have published since, and there may be new subscribers.
+    /// Reports a gap to all subscribers, because a failed node may have published to any topic.
+    fn report_failure(&mut self, peer: Incarnation) {
+        // Report again even if this peer was suspected before: it may have published since, and there may be new
+        // subscribers.
         if self.peers.get(&peer).is_some_and(|it| it.has_greeted && !it.has_said_goodbye) {
-            self.lasting.subscribers().miss_all(&MissedReason::NodeFailed);
+            self.shared.subscribers().miss_all(&MissedReason::NodeFailed);
         }
     }
 
     fn tick(&mut self, cx: Cx<'_, '_>) {
         cx.set_timer((), TICK);
-        let mut subscribers = self.lasting.subscribers();
+        let mut subscribers = self.shared.subscribers();
         let ended = subscribers.sweep();
         for (to, peer) in self.peers.iter_mut().filter(|_| !ended.is_empty()) {
             peer.send(*to, &Message::Unsubscribe(ended.clone()), &[], cx);
@@ -224,7 +231,7 @@ impl Answers<Publish> for TopicHost {
         }
         self.published_at.insert(topic.clone(), cx.now());
         self.published += 1;
-        self.lasting.subscribers().deliver(&topic, &body);
+        self.shared.subscribers().deliver(&topic, &body);
         let message = Message::Published(topic.clone());
         for (to, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.wants.contains(&topic)) {
             if !peer.window.has_room(&topic) {
@@ -246,7 +253,7 @@ impl Call for Subscribe {
 
 impl Answers<Subscribe> for TopicHost {
     fn answer(&mut self, Subscribe(topic, queue): Subscribe, reply: Reply<Subscribe>, cx: Cx<'_, '_>) {
-        let mut subscribers = self.lasting.subscribers();
+        let mut subscribers = self.shared.subscribers();
         if subscribers.len() >= TOPICS_MAX {
             return reply
                 .send(Err(CallError::Refused(format!("this node has {TOPICS_MAX} subscriptions: drop some"))), cx);
@@ -288,25 +295,25 @@ impl NetComponent for TopicHost {
                 // A node that joins does not know how many others there are.
                 self.awaited = Some(if start.voter { start.voters.saturating_sub(1) } else { usize::MAX });
                 self.started = cx.now();
-                self.lasting.answer_ring();
-                self.lasting.subscribers().start(cx.now());
+                self.shared.clear_pending_event();
+                self.shared.subscribers().start(cx.now());
                 self.tick(cx);
             }
             Input::Signal(()) => self.tick(cx),
             Input::Message { from, head, body } => self.receive(from, head, &body, cx),
             Input::Peer(PeerChange::Known { incarnation, role, .. }) if *role != PeerRole::Client => {
-                let topics = self.lasting.subscribers().topics();
+                let topics = self.shared.subscribers().topics();
                 self.peers.entry(*incarnation).or_default().subscribe(*incarnation, topics, cx);
             }
             Input::Peer(PeerChange::Ended { incarnation, .. }) => {
-                self.write_off(*incarnation);
+                self.report_failure(*incarnation);
                 self.peers.remove(incarnation);
             }
             Input::Event(event) => event
                 .get::<Suspicion>()
                 .filter(|it| it.suspected)
                 .into_iter()
-                .for_each(|it| self.write_off(it.incarnation)),
+                .for_each(|it| self.report_failure(it.incarnation)),
             Input::Credit { incarnation, bytes } => {
                 if let Some(peer) = self.peers.get_mut(&incarnation) {
                     peer.window.acknowledged(bytes);
@@ -318,7 +325,7 @@ impl NetComponent for TopicHost {
                     peer.report_skipped(*to, true, cx);
                     peer.send(*to, &Message::Goodbye, &[], cx);
                 }
-                self.lasting.subscribers().stop();
+                self.shared.subscribers().stop();
             }
             _ => {}
         }
@@ -329,27 +336,70 @@ impl NetComponent for TopicHost {
         let (now, members, peers) = (cx.now(), cx.members(), &self.peers);
         let have_greeted = |count: usize| peers.len() >= count && peers.values().all(|peer| peer.has_greeted);
         self.awaited.take_if(|count| have_greeted(*count) || now.since(self.started) >= GREETING_TIME);
-        // A peer that does not confirm now reports later whether it has published meanwhile.
+        // A subscription does not wait for a peer that is silent. When that peer confirms later, it says whether it has
+        // published meanwhile.
         let is_awaited = |topic: &String| {
             let answers = |to| members.current(to).is_some_and(|it| it.connected && !it.suspected);
             peers.iter().any(|(to, peer)| peer.has_greeted && peer.unconfirmed.contains_key(topic) && answers(*to))
         };
-        let mut subscribers = self.lasting.subscribers();
+        let mut subscribers = self.shared.subscribers();
         for (topic, reply) in
             self.subscribing.extract_if(.., |(topic, reply)| reply.deadline() <= now || !is_awaited(topic))
         {
             subscribers.confirm(&topic, now);
             reply.send(Ok(()), cx);
         }
-        if subscribers.take_news() && !self.lasting.is_ringing.swap(true, Ordering::SeqCst) {
+        if subscribers.take_has_new_entries() && !self.shared.is_event_pending.swap(true, Ordering::SeqCst) {
             cx.publish(CallbacksDue);
         }
         Ok(())
     }
 
     fn inspect(&self, into: &mut Inspection) {
-        into.row("subscriptions", self.lasting.subscribers().len());
+        into.row("subscriptions", self.shared.subscribers().len());
         into.row("published", self.published);
         into.row("sent to peers", self.sent);
+    }
+}
+
+/// Flow control for one peer: its unacknowledged bytes, by topic.
+#[derive(Default)]
+struct Window {
+    /// In the order of sending, which is that of the acknowledgements. Neighbours of one topic share an entry.
+    sent: VecDeque<(Arc<str>, u64)>,
+    by_topic: BTreeMap<Arc<str>, u64>,
+    bytes: u64,
+}
+
+impl Window {
+    /// Returns whether a topic may send. It may have as many unacknowledged bytes as are still free, so a busy topic
+    /// leaves space for the quiet ones.
+    fn has_room(&self, topic: &str) -> bool {
+        self.by_topic.get(topic).unwrap_or(&0) + self.bytes < UNACKNOWLEDGED_MAX
+    }
+
+    /// `topic` is empty for the messages of the protocol itself.
+    fn sent(&mut self, topic: &str, bytes: u64) {
+        let topic: Arc<str> = self.by_topic.get_key_value(topic).map_or_else(|| topic.into(), |(it, _)| it.clone());
+        self.bytes += bytes;
+        *self.by_topic.entry(topic.clone()).or_default() += bytes;
+        match self.sent.back_mut() {
+            Some((last, sum)) if *last == topic => *sum += bytes,
+            _ => self.sent.push_back((topic, bytes)),
+        }
+    }
+
+    fn acknowledged(&mut self, mut bytes: u64) {
+        while bytes > 0
+            && let Some((topic, open)) = self.sent.front_mut()
+        {
+            let part: u64 = bytes.min(*open);
+            (bytes, *open, self.bytes) = (bytes - part, *open - part, self.bytes - part);
+            match self.by_topic.get_mut(&**topic) {
+                Some(sum) if *sum > part => *sum -= part,
+                _ => _ = self.by_topic.remove(&**topic),
+            }
+            self.sent.pop_front_if(|(_, open)| *open == 0);
+        }
     }
 }

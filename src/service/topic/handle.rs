@@ -1,8 +1,7 @@
 //! The settings, and the handle of one topic.
 
-use super::component::{CallbacksDue, Lasting, Publish, Subscribe, TopicHost};
-use super::queue::{Entry, Missed, queue};
-use super::subscription::Subscription;
+use super::component::{CallbacksDue, Publish, Shared, Subscribe, TopicHost};
+use super::subscription::{Entry, Missed, Subscription, queue};
 use nodewright::{CallError, Encoding, Node, NodeHandle};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -43,19 +42,19 @@ impl Topics {
 
     /// Adds the topics to a node.
     pub(crate) fn add_to(self, node: &mut Node) {
-        let (lasting, mut readers) = (Arc::new(Lasting::default()), Vec::new());
+        let (shared, mut readers) = (Arc::new(Shared::default()), Vec::new());
         for (name, callback) in self.callbacks {
             if let Err(problem) = check_name(&name) {
                 node.reject("Topics::on(..)", problem, "Topics::default().on(\"prices\", ..)");
             }
             let (writer, reader) = queue();
-            lasting.subscribers().add(&name, writer, true);
+            shared.subscribers().add(&name, writer, true);
             readers.push((reader, callback));
         }
-        let shared = lasting.clone();
-        node.has_component(move || TopicHost::new(shared.clone()));
+        let for_component = shared.clone();
+        node.has_component(move || TopicHost::new(for_component.clone()));
         node.on_event(move |_: &CallbacksDue| {
-            lasting.answer_ring();
+            shared.clear_pending_event();
             // The node reports a panic, but the later messages must not wait for the next one.
             let mut panic = None;
             for (reader, callback) in &mut readers {

@@ -1,6 +1,6 @@
 //! The subscribers on this node. They outlive a restart of the node within its process.
 
-use super::queue::{MissedReason, Writer};
+use super::subscription::{MissedReason, Writer};
 use nodewright::Bytes;
 use nodewright::component::Time;
 use std::collections::BTreeMap;
@@ -17,8 +17,8 @@ pub(super) struct Subscribers {
     topics: BTreeMap<String, Vec<Subscriber>>,
     count: usize,
     has_started: bool,
-    /// A callback has got an entry since the last [`Subscribers::take_news`].
-    has_news: bool,
+    /// A callback has got an entry since the last [`Subscribers::take_has_new_entries`].
+    has_new_entries: bool,
     missed: u64,
 }
 
@@ -51,7 +51,7 @@ impl Subscribers {
         }
         for subscriber in self.topics.values_mut().flatten() {
             subscriber.since = Some(now);
-            self.has_news |= subscriber.is_callback && subscriber.queue.has_entries();
+            self.has_new_entries |= subscriber.is_callback && subscriber.queue.has_entries();
         }
     }
 
@@ -63,16 +63,16 @@ impl Subscribers {
     pub(super) fn deliver(&mut self, topic: &str, message: &Bytes) {
         for subscriber in self.topics.get_mut(topic).into_iter().flatten() {
             self.missed += u64::from(!subscriber.queue.push(message));
-            self.has_news |= subscriber.is_callback;
+            self.has_new_entries |= subscriber.is_callback;
         }
     }
 
-    /// Reports a gap that has ended by `until`, to those who have expected messages before.
+    /// Reports a gap that has ended by `until` to each subscriber that already expected messages then.
     pub(super) fn miss(&mut self, topic: &str, count: Option<u64>, reason: &MissedReason, until: Time) {
         let subscribers = self.topics.get_mut(topic).into_iter().flatten();
         for subscriber in subscribers.filter(|it| it.since.is_some_and(|since| since <= until)) {
             subscriber.queue.miss(count, reason.clone());
-            self.has_news |= subscriber.is_callback;
+            self.has_new_entries |= subscriber.is_callback;
             self.missed += count.unwrap_or(1);
         }
     }
@@ -81,8 +81,8 @@ impl Subscribers {
         self.topics().iter().for_each(|topic| self.miss(topic, None, reason, Time(u64::MAX)));
     }
 
-    pub(super) fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.has_news)
+    pub(super) fn take_has_new_entries(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_entries)
     }
 
     /// Removes the dropped subscriptions, and returns the topics that have none left.

@@ -1,17 +1,15 @@
 //! PostgreSQL as the database of actors. The connections have a thread of their own, so a program needs no runtime.
 
-mod address;
+mod connection;
 mod queries;
-mod session;
 #[cfg(test)]
 mod tests;
 
 use super::database::{Database, Failure, Query, Rows};
 use super::shipping::Timeline;
 use super::tasks::Boxed;
-use address::Address;
+use connection::{Address, Session, transient};
 use nodewright::NodeHandle;
-use session::{Session, passing};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
@@ -72,9 +70,9 @@ impl Database for Postgres {
     ) -> Boxed<Result<Rows, Failure>> {
         let (runtime, pool) = (self.runtime(), self.pool.clone());
         Box::pin(async move {
-            let task = runtime.map_err(passing)?.spawn(async move { pool.run(actor, query, earliest).await });
+            let task = runtime.map_err(transient)?.spawn(async move { pool.run(actor, query, earliest).await });
             let _abort = AbortOnDrop(task.abort_handle());
-            task.await.map_err(passing)?
+            task.await.map_err(transient)?
         })
     }
 }
@@ -85,7 +83,7 @@ impl Pool {
     }
 
     async fn run(&self, actor: &'static str, query: Query, earliest: Option<Timeline>) -> Result<Rows, Failure> {
-        let _permit = self.permits.acquire().await.map_err(passing)?;
+        let _permit = self.permits.acquire().await.map_err(transient)?;
         let (session, host) = {
             let mut idle = self.idle();
             let is_old = |session: &Session| session.age() > SESSION_LIFE;
@@ -97,20 +95,20 @@ impl Pool {
             Some(session) => (session, host),
             None => self.address.connect(host, earliest).await?,
         };
-        let mut doubt = Doubt(Some(self));
+        let mut guard = CloseIdleOnDrop(Some(self));
         let writes = matches!(query, Query::Bind(_) | Query::Rebind(..) | Query::Ship(..));
         session.take_warning();
         let mut rows = queries::run(&session.client, actor, query).await;
         // If its wait for the standby is cancelled, a commit succeeds with only a warning.
         if let Some(warning) = session.take_warning().filter(|_| writes) {
-            rows = rows.and(Err(Failure::passing(format!("a write ends with a warning: {warning}"))));
+            rows = rows.and(Err(Failure::transient(format!("a write ends with a warning: {warning}"))));
         }
         let rows = rows.map_err(|failure| Failure { why: format!("PostgreSQL: {}", failure.why), ..failure });
-        // A damaged state is no reason to doubt the connections.
+        // A damaged row says nothing about the connection, so that is kept.
         if rows.as_ref().is_err_and(|failure| !failure.is_of_state) {
             return rows;
         }
-        doubt.0 = None;
+        guard.0 = None;
         let rows = rows.map(|rows| Rows { timeline: session.timeline(), ..rows });
         let mut idle = self.idle();
         idle.sessions.push(session);
@@ -119,10 +117,11 @@ impl Pool {
     }
 }
 
-/// Closes the idle connections after a query has failed or was given up. Their server may be silent, or a standby now.
-struct Doubt<'a>(Option<&'a Pool>);
+/// Closes all idle connections if a query fails or is cancelled, because their server may be unreachable or a standby
+/// now. Setting the field to `None` disarms it.
+struct CloseIdleOnDrop<'a>(Option<&'a Pool>);
 
-impl Drop for Doubt<'_> {
+impl Drop for CloseIdleOnDrop<'_> {
     fn drop(&mut self) {
         self.0.into_iter().for_each(|pool| pool.idle().sessions.clear());
     }

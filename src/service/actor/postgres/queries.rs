@@ -1,23 +1,24 @@
 //! The SQL. Each query is one statement, so a client that is paused holds no lock.
 //!
-//! The binding of a type is its row with the empty key. In a table of its own, a dump would restore it before the states,
-//! and they would look deleted meanwhile. Keys are `bytea`, because they may have a NUL.
+//! The binding of a type is its row with the empty key. If it had a table of its own, a dump would restore it before
+//! the states, which would look deleted meanwhile. Keys are `bytea`, because they may contain a NUL.
 //!
-//! A restore can end early without an error, and a missing row would be an actor without a state. So the binding's row
-//! has the `total` of the states, and the transaction that is its `writer`. If another transaction has created that row,
-//! the table is a *copy*, and is used only after a count of its states.
+//! Three checks detect a bad restore. They compare the column `writer`, the id of the transaction that this module
+//! used, with the row's `xmin`. The two differ if another program has written the row.
 //!
-//! A restore also keeps the rows that it meets, which may be older. So each state has a `mark`, a hash of its key and
-//! its shipment, and the binding's row has the sum of these marks.
-//!
-//! A restore into the table in use adds the rows of deleted actors. So each state has its `writer` too, and a count writes
-//! the states of a copy again. A state that another transaction has created is *foreign*, and is refused.
+//! 1. A restore can end early without an error, and a missing row would look like an actor without a state. So the
+//!    binding's row has the `total` of the states. If another program has written that row, the table is a *copy*, and
+//!    is used only after its states are counted.
+//! 2. A restore keeps the rows that already exist, which may be older. So each state has a `mark`, a hash of its key
+//!    and its shipment, and the binding's row has the sum of these marks.
+//! 3. A restore into the table in use adds the rows of deleted actors. So a state that another program has written is
+//!    *foreign*, and is refused. A successful count rewrites the states of a copy, which makes them ours.
 
 use super::super::database::{Binding, Failure, LOAD_BYTES, PAGE_BYTES, Query, Rows};
+use super::super::encoding::PREFIX_BYTES;
 use super::super::shipping::{Head, Shipment};
-use super::super::versions::PREFIX_BYTES;
 use super::super::wire::{hash, mix};
-use super::session::explained;
+use super::connection::explained;
 use nodewright::Bytes;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
@@ -34,12 +35,12 @@ const WRITER: &str = "pg_current_xact_id()::xid";
 const TALLY: &str =
     "(SELECT ARRAY[count(*), coalesce(sum(mark), 0)::bigint] FROM nodewright_states WHERE actor = $1 AND key > '')";
 
-/// The log drops what this commit confirms, so it waits for the disk and for a synchronous standby, whatever the default is.
-/// Only a warning tells that this wait was cut short.
+/// The log drops a shipment once this commit has succeeded. So the commit must wait for the disk and for a synchronous
+/// standby, whatever the default is. If that wait is cancelled, only a warning says so.
 const DURABLY: &str =
     "set_config('synchronous_commit', 'on', true), set_config('client_min_messages', 'warning', true)";
-/// A query that waited for this lock would keep its server process after its client has given up. Under a policy for
-/// rows, a shipment would skip the deletions of hidden states.
+/// Locks the binding's row, or fails at once: a query that waited would keep its server process after its client has
+/// given up. It is false under row-level security, because a shipment would then skip the deletion of hidden states.
 const LOCKED: &str = "NOT row_security_active('nodewright_states'::regclass)
     AND EXISTS (SELECT 1 FROM nodewright_states WHERE actor = $1 AND key = '' AND writer = xmin FOR UPDATE NOWAIT)";
 /// The binding in the row `head`, or the reason why a missing row proves nothing.
@@ -50,10 +51,12 @@ const HAS_KEY: &str =
     "EXISTS (SELECT 1 FROM pg_index WHERE indrelid = 'nodewright_states'::regclass AND indisunique AND indisvalid)";
 const ANY_STATE: &str = "SELECT 1 FROM nodewright_states WHERE actor = $1 AND key > '' LIMIT 1";
 const IS_FOREIGN: &str = "writer IS DISTINCT FROM xmin";
-/// A binding with another stamp, its third number. It fits no log, and no earlier dump, until a log adopts it.
+/// The binding with a random stamp, which is its third number. It then fits no log and no earlier dump, until a log
+/// adopts it.
 const RESTAMPED: &str =
     "overlay(state PLACING substring(sha256(state || pg_current_xact_id()::text::bytea) FOR 8) FROM 18 FOR 8)";
-/// The simple load takes at most so many bytes, which are wasted if one state is too large for it.
+/// The fast form of a load returns at most so many bytes. If one state exceeds its share, they are wasted, and the
+/// general form runs.
 const SIMPLE_LOAD_BYTES: usize = 512 << 10;
 
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
@@ -102,7 +105,7 @@ fn failure(error: Error) -> Failure {
     if error.code() != Some(&SqlState::LOCK_NOT_AVAILABLE) {
         return explained(error);
     }
-    Failure::passing(
+    Failure::transient(
         "the table is locked, a restored table is being counted, or an earlier write has not ended: check the locks and \
          the synchronous standby",
     )
@@ -111,7 +114,7 @@ fn failure(error: Error) -> Failure {
 /// Explains a row of [`count_copy`].
 fn incomplete(row: &Row) -> Failure {
     if row.try_get::<_, bool>(2).is_ok_and(|has_key| !has_key) {
-        return Failure::lasting(
+        return Failure::permanent(
             "`nodewright_states` lacks its primary key: wait for the end of its restore, or restore a whole dump into an \
              empty database",
         );
@@ -121,7 +124,7 @@ fn incomplete(row: &Row) -> Failure {
         true => "states of these actors from different times".into(),
         false => format!("{count} states of these actors, but the original had {total}"),
     };
-    Failure::lasting(format!(
+    Failure::permanent(format!(
         "`nodewright_states` is a copy with {fault}: restore a whole dump into an empty database. If you have changed \
          rows yourself, see `nodewright actors adopt --help`"
     ))
@@ -129,7 +132,7 @@ fn incomplete(row: &Row) -> Failure {
 
 /// Explains a result of [`BINDING`] that is no binding.
 fn unusable(head: &[u8]) -> Failure {
-    Failure::lasting(match head {
+    Failure::permanent(match head {
         b"policy" => {
             "row-level security may hide rows of `nodewright_states`: switch it off, or connect as the table's owner"
         }
@@ -141,7 +144,7 @@ fn unusable(head: &[u8]) -> Failure {
 fn foreign(key: &str) -> Failure {
     Failure {
         is_of_state: true,
-        ..Failure::lasting(format!(
+        ..Failure::permanent(format!(
             "another program, such as a restore, has written the row of {key:?} in `nodewright_states`: delete it in SQL, \
              or keep all such rows with `nodewright actors adopt --anyway`"
         ))
@@ -151,7 +154,7 @@ fn foreign(key: &str) -> Failure {
 fn damaged(how: &str) -> Failure {
     Failure {
         is_of_state: true,
-        ..Failure::lasting(format!("a row of `nodewright_states` is damaged or unreadable: {how}"))
+        ..Failure::permanent(format!("a row of `nodewright_states` is damaged or unreadable: {how}"))
     }
 }
 
@@ -234,7 +237,7 @@ async fn count_copy(client: &Client, actor: &str, anyway: bool) -> Result<(), Fa
     );
     match client.query_typed(&sql, &[(&actor, Type::TEXT), (&anyway, Type::BOOL)]).await {
         Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(()),
-        Err(error) if error.code() == Some(&SqlState::QUERY_CANCELED) => Err(Failure::passing(
+        Err(error) if error.code() == Some(&SqlState::QUERY_CANCELED) => Err(Failure::transient(
             "the server has cancelled the count of a restored `nodewright_states`: raise `statement_timeout` for this \
              user, and restart the nodes",
         )),
@@ -242,7 +245,8 @@ async fn count_copy(client: &Client, actor: &str, anyway: bool) -> Result<(), Fa
     }
 }
 
-/// A repeated shipment is written again. The first commit may be visible although no standby has it.
+/// Writes a shipment. A repeated one is written again, because its first commit may be visible although no standby has
+/// it.
 async fn ship(client: &Client, actor: &str, old: Binding, shipment: &Shipment) -> Result<Vec<Row>, Error> {
     let (gone, kept): (Vec<_>, Vec<_>) = shipment.states.iter().partition(|(_, state)| state.is_empty());
     let gone = Vec::from_iter(gone.into_iter().map(|(key, _)| key.as_bytes()));

@@ -1,14 +1,16 @@
-//! The stored messages of the shards that this node owns: turns parcels, deliveries and failures into changes.
+//! The stored messages of the shards that this node owns. Connects the [`Outbox`] and the [`Inbox`] with the log, by
+//! turning incoming batches, finished deliveries and failures into changes to store.
 //!
-//! A message leaves, or reaches a handler, only after its change is stored.
+//! A message is sent, or reaches a handler, only after its change is stored. Otherwise a crash could undo the cause of
+//! a message that has already had an effect.
 
-use super::courier::{Allowances, Courier, Receiver, Run, Waybill};
-use super::inbox::{Attempt, Inbox, Parcel};
-use super::mail::{Mail, MailChange, Number, Received, StoredMessage};
-use super::parked::ParkedMessage;
+use super::commit_queue::{Caller, Change};
+use super::inbox::{Attempt, Inbox, MessageBatch};
+use super::ledger::{Mail, MailChange, Number, Received, StoredMessage};
+use super::outbox::{Allowances, Delivery, Outbox, Receiver, Run};
+use super::retries::ParkedMessage;
 use super::settings::Limits;
-use super::storage::{Caller, Change};
-use super::wire::{Errand, Outcome, records};
+use super::wire::{Outcome, RequestKind, records};
 use nodewright::component::Time;
 use nodewright::error::texts;
 use nodewright::{Bytes, CallError};
@@ -16,35 +18,35 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Maximum size of the requests that wait for their shard.
-pub(super) const ERRAND_BYTES_MAX: usize = 32 << 20;
+pub(super) const REQUEST_BYTES_MAX: usize = 32 << 20;
 
-/// The actors that are [full](super::shares), as far as this node knows.
+/// The actors that are [full](super::inbox), as far as this node knows.
 pub(super) type FullReceivers = Arc<BTreeSet<Receiver>>;
 
-pub(super) struct Post {
+pub(super) struct StoredMessages {
     limits: Limits,
     inbox: Inbox,
-    courier: Courier,
-    errands: VecDeque<(Caller, Errand, Box<[u8]>)>,
-    errand_bytes: usize,
+    outbox: Outbox,
+    requests: VecDeque<(Caller, RequestKind, Box<[u8]>)>,
+    request_bytes: usize,
     newly_parked: Vec<ParkedMessage>,
 }
 
-impl Post {
+impl StoredMessages {
     pub(super) fn new(limits: Limits) -> Self {
-        let (courier, errands, newly_parked) = Default::default();
-        Post { limits, inbox: Inbox::new(limits), courier, errands, errand_bytes: 0, newly_parked }
+        let (outbox, requests, newly_parked) = Default::default();
+        StoredMessages { limits, inbox: Inbox::new(limits), outbox, requests, request_bytes: 0, newly_parked }
     }
 
     /// Returns the numbers of the messages that wait for a receiver or a handler, and of the parked ones.
     pub(super) fn counts(&self) -> (usize, usize) {
         let (waiting, parked) = self.inbox.counts();
-        (waiting + self.courier.waiting(), parked)
+        (waiting + self.outbox.waiting(), parked)
     }
 
     /// Returns `None` if there are none.
     pub(super) fn full_receivers(&self) -> Option<FullReceivers> {
-        let full = BTreeSet::from_iter(self.courier.full_keys().cloned());
+        let full = BTreeSet::from_iter(self.outbox.full_keys().cloned());
         (!full.is_empty()).then(|| Arc::new(full))
     }
 
@@ -53,9 +55,9 @@ impl Post {
         self.inbox.failing()
     }
 
-    /// See [`Courier::stuck`].
+    /// See [`Outbox::stuck`].
     pub(super) fn stuck(&self, now: Time) -> Option<String> {
-        self.courier.stuck(now)
+        self.outbox.stuck(now)
     }
 
     pub(super) fn take_parked(&mut self) -> Vec<ParkedMessage> {
@@ -76,82 +78,85 @@ impl Post {
     /// Ends a shard's epoch, and returns the callers that still wait.
     pub(super) fn close(&mut self, shard: u16) -> Vec<Caller> {
         self.inbox.close(shard);
-        self.courier.close(shard);
-        Vec::from_iter(self.take_errands(|it| it == shard).into_iter().map(|(caller, ..)| caller))
+        self.outbox.close(shard);
+        Vec::from_iter(self.take_requests(|it| it == shard).into_iter().map(|(caller, ..)| caller))
     }
 
-    /// Takes a change of an open shard that is stored. Marks and parked messages are known since they were staged.
+    /// Takes a change of an open shard once it is stored. Marks and parked messages need nothing here: the inbox has
+    /// known them since they were staged.
     pub(super) fn stored(&mut self, shard: u16, epoch: u64, change: MailChange, now: Time) {
         match change {
-            MailChange::Send(to_type, number, message) => self.courier.add((shard, epoch, to_type), number, message),
+            MailChange::Send(to_type, number, message) => self.outbox.add((shard, epoch, to_type), number, message),
             MailChange::Keep(number, it) if it.parked.is_none() => self.inbox.add(shard, number, it, now),
             _ => {}
         }
     }
 
-    /// Keeps a request for [`Post::run_errands`].
+    /// Keeps a request for [`StoredMessages::run_requests`].
     ///
     /// # Errors
     /// The reason to refuse it.
-    pub(super) fn request(&mut self, caller: Caller, errand: Errand, body: &[u8]) -> Result<(), String> {
+    pub(super) fn request(&mut self, caller: Caller, kind: RequestKind, body: &[u8]) -> Result<(), String> {
         if !self.limits.is_durable {
             return Err("the receivers are not durable, so they store no messages: add `.durable()`".into());
         }
-        if self.errand_bytes >= ERRAND_BYTES_MAX {
+        if self.request_bytes >= REQUEST_BYTES_MAX {
             return Err(texts::busy("too many stored messages reach the actor's node"));
         }
-        self.errand_bytes += errand_bytes(body);
-        self.errands.push_back((caller, errand, body.into()));
+        self.request_bytes += request_bytes(body);
+        self.requests.push_back((caller, kind, body.into()));
         Ok(())
     }
 
     /// Answers the requests for the shards that are ready.
-    pub(super) fn run_errands(&mut self, is_ready: impl Fn(u16) -> bool, stored_bytes: u64) -> Vec<Change> {
-        if self.errands.is_empty() {
+    pub(super) fn run_requests(&mut self, is_ready: impl Fn(u16) -> bool, stored_bytes: u64) -> Vec<Change> {
+        if self.requests.is_empty() {
             return Vec::new();
         }
-        let errands = self.take_errands(is_ready);
-        let run = |(caller, errand, body): (Caller, Errand, Box<[u8]>)| {
+        let requests = self.take_requests(is_ready);
+        let run = |(caller, kind, body): (Caller, RequestKind, Box<[u8]>)| {
             let (shard, epoch) = (caller.1.ticket.shard, caller.1.ticket.epoch);
-            let (outcome, mail) = match self.run(shard, epoch, errand, &body, stored_bytes) {
+            let (outcome, mail) = match self.run(shard, epoch, kind, &body, stored_bytes) {
                 Ok((mail, allowances)) => (Outcome::accepted(!mail.is_empty(), &allowances), mail),
                 Err(why) => (Outcome::Refused(why.into()), Vec::new()),
             };
             Change { mail, ..Change::new((shard, epoch), Arc::default(), Some(caller), outcome) }
         };
-        errands.into_iter().map(run).collect()
+        requests.into_iter().map(run).collect()
     }
 
     fn run(
         &mut self,
         shard: u16,
         epoch: u64,
-        errand: Errand,
+        kind: RequestKind,
         body: &[u8],
         stored_bytes: u64,
     ) -> Result<(Vec<MailChange>, Allowances), &'static str> {
         const MALFORMED: &str = "the request cannot be read: run the same release on all nodes";
-        if errand != Errand::Accept {
+        if kind != RequestKind::Accept {
             let id: u128 = records(body).next().ok_or(MALFORMED)?;
-            return Ok((self.inbox.unpark(shard, epoch, id, errand == Errand::Retry), Allowances::new()));
+            return Ok((self.inbox.unpark(shard, epoch, id, kind == RequestKind::Retry), Allowances::new()));
         }
-        let parcel: Parcel = records(body).next().ok_or(MALFORMED)?;
-        // The excess stays with its senders, so that it does not use up the budget that its handlers need.
-        if !self.inbox.has_room(shard, &parcel, stored_bytes) {
+        let batch: MessageBatch = records(body).next().ok_or(MALFORMED)?;
+        // Messages beyond the limit stay with their senders. Here they would use up the budget that handlers need to
+        // work off the backlog.
+        if !self.inbox.has_room(shard, &batch, stored_bytes) {
             return Err("the receivers are behind with their stored messages");
         }
-        // Handlers stop at twice the budget. A type that sends to itself needs room above that to get rid of messages.
+        // Handlers may fill the budget twice. A type that sends to itself must be able to receive beyond that, or its
+        // outbox could never drain.
         if stored_bytes > self.limits.stored_bytes.saturating_mul(3) {
             return Err("the receivers have used their budget: raise `Actors::stored_bytes`, or drop parked messages");
         }
-        let allowances: Allowances = self.inbox.allowances(shard, &parcel, stored_bytes);
-        Ok((self.inbox.accept(shard, epoch, parcel), allowances))
+        let allowances: Allowances = self.inbox.allowances(shard, &batch, stored_bytes);
+        Ok((self.inbox.accept(shard, epoch, batch), allowances))
     }
 
-    fn take_errands(&mut self, is_wanted: impl Fn(u16) -> bool) -> VecDeque<(Caller, Errand, Box<[u8]>)> {
-        let (taken, kept): (VecDeque<_>, _) = self.errands.drain(..).partition(|it| is_wanted(it.0.1.ticket.shard));
-        self.errands = kept;
-        self.errand_bytes -= taken.iter().map(|(.., body)| errand_bytes(body)).sum::<usize>();
+    fn take_requests(&mut self, is_wanted: impl Fn(u16) -> bool) -> VecDeque<(Caller, RequestKind, Box<[u8]>)> {
+        let (taken, kept): (VecDeque<_>, _) = self.requests.drain(..).partition(|it| is_wanted(it.0.1.ticket.shard));
+        self.requests = kept;
+        self.request_bytes -= taken.iter().map(|(.., body)| request_bytes(body)).sum::<usize>();
         taken
     }
 
@@ -160,7 +165,7 @@ impl Post {
         self.inbox.next()
     }
 
-    /// The message of [`Post::next`] is in its mailbox, or must wait until this time.
+    /// Notes that the message of [`StoredMessages::next`] is now in its mailbox, or must wait until this time.
     pub(super) fn settle_next(&mut self, waits_until: Option<Time>) {
         match waits_until {
             Some(until) => self.inbox.defer_next(until),
@@ -168,7 +173,7 @@ impl Post {
         }
     }
 
-    /// Takes the end of a stored message's handler. Returns the change that parks the message.
+    /// Takes the outcome of a stored message's handler. Returns a change if the message must be parked.
     pub(super) fn ended(&mut self, place: (u16, u64), key: Arc<str>, attempt: Attempt, now: Time) -> Option<Change> {
         let (number, parked) = self.inbox.ended((place.0, key.clone()), attempt, now)?;
         self.newly_parked.push(ParkedMessage::of(&parked));
@@ -184,15 +189,15 @@ impl Post {
         MailChange::Keep(number, parked)
     }
 
-    /// See [`Courier::depart`].
-    pub(super) fn depart(&mut self, now: Time) -> Vec<(Waybill, Vec<Run>)> {
-        self.courier.depart(now)
+    /// See [`Outbox::start_deliveries`].
+    pub(super) fn start_deliveries(&mut self, now: Time) -> Vec<(Delivery, Vec<Run>)> {
+        self.outbox.start_deliveries(now)
     }
 
     /// Takes the outcome of a delivery, and returns the changes that confirm it.
     pub(super) fn delivered(
         &mut self,
-        waybill: Waybill,
+        delivery: Delivery,
         outcome: &Result<Allowances, CallError>,
         now: Time,
     ) -> Vec<Change> {
@@ -200,10 +205,10 @@ impl Post {
             mail: vec![MailChange::Confirm(to_type, last)],
             ..Change::new((shard, epoch), Arc::default(), None, Outcome::Done(Bytes::new()))
         };
-        self.courier.ended(waybill, outcome, now).into_iter().map(confirm).collect()
+        self.outbox.ended(delivery, outcome, now).into_iter().map(confirm).collect()
     }
 }
 
-fn errand_bytes(body: &[u8]) -> usize {
-    size_of::<(Caller, Errand, Box<[u8]>)>() + body.len()
+fn request_bytes(body: &[u8]) -> usize {
+    size_of::<(Caller, RequestKind, Box<[u8]>)>() + body.len()
 }

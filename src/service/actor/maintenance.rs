@@ -1,10 +1,12 @@
-//! Frees the ledger from receipts and holds. No step needs a successful call, so a full budget recovers.
+//! Removes expired receipts and holds from the ledger. No step depends on a successful call to an actor, so a type
+//! recovers even from a full budget.
 //!
-//! Only the ledger of a holder knows whether a timer is still stored. Each type is on a majority of the voters, so some
-//! node has both types. There, their components talk through events:
+//! Ending a [round of holds](super::holds) needs two types: the one that stores the keys, and the holder, whose ledger
+//! alone knows whether a timer is still stored. Each type runs on a majority of the voters, so some node has both.
+//! There, their components talk through events:
 //!
 //! ```text
-//!   the type with the keys --- RoundDue -----> the holder: has it hosts? which of these timers are stored?
+//!   the type with the keys --- RoundDue -----> the holder: does it have hosts? which timers are stored?
 //!   proposes EndRound      <-- RoundChecked --
 //! ```
 
@@ -24,14 +26,14 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 /// The time between two reports of an idle sender's floors, while the budget has room.
 const SETTLE_EVERY: Duration = Duration::from_secs(5);
-/// More stored timers would not fit into a command. Their round goes on until some have finished.
+/// A round with more stored timers would not fit into a command. It stays open until some of them have finished.
 const TIMERS_MAX: usize = 100_000;
 
 /// An event: the type of this name wants to end a round.
 #[derive(Debug)]
 pub(super) struct RoundDue(&'static str, Round);
 
-/// An event: the holder agrees, and has left only its stored timers in the round.
+/// An event: the holder agrees to end the round, and has kept in it only the timers that are still stored.
 #[derive(Debug)]
 pub(super) struct RoundChecked(&'static str, Round);
 
@@ -43,14 +45,14 @@ impl Event for RoundChecked {
     const NAME: &'static str = "actor_round_checked";
 }
 
-/// The outcome of a call to the log, for [`Upkeep::resume`]. What has failed is due again later.
-pub(super) enum Chore {
+/// The outcome of a call to the log, for [`Maintenance::resume`]. A step that has failed is tried again later.
+pub(super) enum MaintenanceStep {
     Due(Option<RoundDue>),
     Checked(Option<RoundChecked>),
     Settled(Option<Vec<u64>>),
 }
 
-pub(super) struct Upkeep<A> {
+pub(super) struct Maintenance<A> {
     /// The ledger's time of the last sweep.
     sweep: Unchanged,
     /// The number of each holder's round.
@@ -69,7 +71,7 @@ struct Unchanged(Option<(u64, Time)>);
 impl Unchanged {
     /// Returns `true` once for each minute in which the number has stayed the same.
     fn is_due<C: NetComponent>(&mut self, number: u64, cx: &Context<'_, C>) -> bool {
-        // The nodes wait for different times, so that mostly one of them acts.
+        // Each node adds another jitter, so that usually only one of them acts.
         let wait = MINUTE + Duration::from_millis(mix(cx.me().node.0 ^ number) % 3000);
         let since = self.0.filter(|seen| seen.0 == number).map_or(cx.now(), |seen| seen.1);
         let is_due = cx.now().since(since) > wait;
@@ -78,13 +80,14 @@ impl Unchanged {
     }
 }
 
-impl<A: Actor> Upkeep<A> {
+impl<A: Actor> Maintenance<A> {
     pub(super) fn new() -> Self {
         let (sweep, rounds, settled) = Default::default();
-        Upkeep { sweep, rounds, settled, settled_at: Some(Time::ZERO), actor: PhantomData }
+        Maintenance { sweep, rounds, settled, settled_at: Some(Time::ZERO), actor: PhantomData }
     }
 
-    /// Lets receipts expire if nothing was stored for a minute, all of which this node has `wanted` that.
+    /// Receipts expire when a write is applied. So this proposes an empty write if none has expired them for a minute,
+    /// during all of which `wanted` was true.
     pub(super) fn sweep<C: NetComponent>(&mut self, usage: &Usage, wanted: bool, cx: &mut Context<'_, C>) {
         if !wanted || !usage.has_receipts {
             self.sweep = Unchanged::default();
@@ -93,8 +96,9 @@ impl<A: Actor> Upkeep<A> {
         }
     }
 
-    /// Reports this node's floors, below which the ledger needs no receipts. A call carries only the floor before it.
-    pub(super) fn settle<C: NetComponent<Signal: From<Chore>>>(
+    /// Reports this node's floors, below which the ledger needs no receipts. A request carries only the floor from
+    /// before it, so the receipts of the last calls would otherwise stay.
+    pub(super) fn settle<C: NetComponent<Signal: From<MaintenanceStep>>>(
         &mut self,
         floors: impl Iterator<Item = u64>,
         is_urgent: bool,
@@ -110,33 +114,44 @@ impl<A: Actor> Upkeep<A> {
         self.settled_at = floors.is_empty().then_some(cx.now());
         if !floors.is_empty() {
             let propose = Propose::<Registry<A>>::new(&Command::Settle { sender: cx.me(), floors });
-            cx.call(propose, cx.now() + ATTEMPT, move |done| Chore::Settled(done.is_ok().then_some(all)).into());
+            cx.call(propose, cx.now() + ATTEMPT, move |done| {
+                MaintenanceStep::Settled(done.is_ok().then_some(all)).into()
+            });
         }
     }
 
     /// Begins to end the rounds that have lasted a minute.
-    pub(super) fn age_holds<C: NetComponent<Signal: From<Chore>>>(&mut self, usage: &Usage, cx: &mut Context<'_, C>) {
+    pub(super) fn age_holds<C: NetComponent<Signal: From<MaintenanceStep>>>(
+        &mut self,
+        usage: &Usage,
+        cx: &mut Context<'_, C>,
+    ) {
         for &(holder, number) in &usage.rounds {
             if self.rounds.entry(holder).or_default().is_due(number, cx) {
                 let read = move |it: &Registry<A>| Some(RoundDue(A::NAME, it.ledger().holds().round(holder, number)?));
                 let read = Read::new(Consistency::Stale, read);
-                cx.call(read, cx.now() + ATTEMPT, |due| Chore::Due(due.ok().flatten()).into());
+                cx.call(read, cx.now() + ATTEMPT, |due| MaintenanceStep::Due(due.ok().flatten()).into());
             }
         }
     }
 
     /// Checks a round, if these actors are its holder. The actor type must have a host.
-    pub(super) fn check<C: NetComponent<Signal: From<Chore>>>(&self, due: &RoundDue, cx: &mut Context<'_, C>) {
+    pub(super) fn check<C: NetComponent<Signal: From<MaintenanceStep>>>(
+        &self,
+        due: &RoundDue,
+        cx: &mut Context<'_, C>,
+    ) {
         if due.1.holder != hash(A::NAME.as_bytes()) {
             return;
         }
         let (asker, mut round) = (due.0, due.1.clone());
-        // A timer runs only after it is stored. So a replica that knows its hold knows the timer, or its end.
+        // A stale read suffices. A timer runs only after it is stored, so a replica that has the hold also has the
+        // timer, or its removal.
         let read = Read::new(Consistency::Stale, move |it: &Registry<A>| {
             round.timers = it.ledger().stored_timers(&round.timers);
             RoundChecked(asker, round)
         });
-        cx.call(read, cx.now() + ATTEMPT, |checked| Chore::Checked(checked.ok()).into());
+        cx.call(read, cx.now() + ATTEMPT, |checked| MaintenanceStep::Checked(checked.ok()).into());
     }
 
     /// Ends a round, if these actors have asked for it. The actor type must have a host: otherwise no retry can succeed.
@@ -150,11 +165,13 @@ impl<A: Actor> Upkeep<A> {
         }
     }
 
-    pub(super) fn resume<C: NetComponent>(&mut self, chore: Chore, cx: &mut Context<'_, C>) {
-        match chore {
-            Chore::Due(due) => due.into_iter().for_each(|due| cx.publish(due)),
-            Chore::Checked(checked) => checked.into_iter().for_each(|checked| cx.publish(checked)),
-            Chore::Settled(floors) => (self.settled, self.settled_at) = (floors.unwrap_or_default(), Some(cx.now())),
+    pub(super) fn resume<C: NetComponent>(&mut self, step: MaintenanceStep, cx: &mut Context<'_, C>) {
+        match step {
+            MaintenanceStep::Due(due) => due.into_iter().for_each(|due| cx.publish(due)),
+            MaintenanceStep::Checked(checked) => checked.into_iter().for_each(|checked| cx.publish(checked)),
+            MaintenanceStep::Settled(floors) => {
+                (self.settled, self.settled_at) = (floors.unwrap_or_default(), Some(cx.now()))
+            }
         }
     }
 }

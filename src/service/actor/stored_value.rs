@@ -1,7 +1,10 @@
-//! The stored bytes of a durable timer's message, of a stored message and of a kept answer. Each may outlive its program.
+//! The stored bytes of a timer's message, a stored message, and an answer that is kept for an idempotency key. A later
+//! version of the program may have to read each of them.
 //!
-//! Compact bytes only number the variants, so a later program with one more variant could read another message. They
-//! get a second copy with names, or else a record: a hash of their content, and of the names of their positions.
+//! The compact encoding stores only the position of a variant or field. A later program that has inserted a variant
+//! would silently read another value. So compact bytes get a tail: a self-describing copy or, if that is too large or
+//! impossible, a *record*. A record is a hash of the value and of the names at its positions, with which a changed type
+//! is at least detected.
 //!
 //! ```text
 //!   [compact] [self-describing] [its length 4] [hash of the timer's id and all earlier bytes 8]
@@ -20,13 +23,13 @@ use serde::de::DeserializeOwned;
 const COPY_BYTES_MAX: usize = 64 << 10;
 /// Each call with a key keeps an answer, so larger copies would use up the budget of stored bytes.
 const ANSWER_COPY_BYTES_MAX: usize = 256;
-/// Is added to the length of a record.
+/// The flag in the length that tells a record from a copy.
 const IS_RECORD: u32 = 1 << 31;
-/// Stands for the id of a stored message, which gets its own only after it is encoded.
+/// Used in place of a timer's id for a stored message, which gets its id only after it is encoded.
 pub(super) const STORED_MESSAGE: u128 = 0;
 const KEPT_ANSWER: u128 = 1;
 
-/// What tells the meaning of compact bytes.
+/// The tail of compact bytes.
 enum Names<'a> {
     Copy(&'a [u8]),
     Record(&'a [u8]),
@@ -53,7 +56,8 @@ pub(super) fn as_stored_message(id: u128, bytes: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Gives a small number a second byte. A lone byte would also be a whole compact value, and mostly another one.
+/// Encodes a small CBOR integer in two bytes. A single byte would also be a complete compact value, usually a different
+/// one, so the two encodings could not be told apart.
 fn widened(described: Vec<u8>) -> Vec<u8> {
     match described[..] {
         [number @ (0..0x18 | 0x20..0x38)] => vec![number & 0x20 | 0x18, number & 0x1f],
@@ -70,7 +74,7 @@ fn with_names<M: Serialize + DeserializeOwned>(mut bytes: Vec<u8>, id: u128, val
     let copy = (bytes.len() <= copy_max).then(|| encode_whole(value).ok()).flatten();
     let copy = copy.filter(|copy| copy.len() <= copy_max).map(|copy| (copy, 0));
     let record = || record_of::<M>(&bytes).map(|it| (it, IS_RECORD));
-    // Even without names there is a tail, so that a user's bytes are never taken for one.
+    // The tail is written even if it is empty. Otherwise the end of a user's value could be mistaken for one.
     let (names, flag) = copy.or_else(record).unwrap_or_default();
     bytes.extend_from_slice(&names);
     bytes.extend((names.len() as u32 | flag).to_le_bytes());
@@ -118,12 +122,12 @@ pub(super) fn described_answer<T: Serialize + DeserializeOwned>(kept: &[u8]) -> 
     Encoding::SelfDescribing.to_bytes(&answer)
 }
 
-/// Bytes without a tail are from version 0.2, or from a program with the self-describing encoding. Returns their value in the
-/// second case, unless they are just as well a whole compact value.
+/// Decodes bytes without a tail if a program with the self-describing encoding has written them. Returns `None` if they
+/// may be the compact bytes of version 0.2.
 fn of_other_encoding<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let is_compact = postcard::take_from_bytes::<T>(bytes).is_ok_and(|(_, rest)| rest.is_empty());
     let value = (!is_compact).then(|| decode_whole(bytes).ok())??;
-    // The first byte of version 0.2 may be a whole item by chance.
+    // The first compact byte may by chance be a complete CBOR item, so the lengths must match too.
     [encode_whole(&value).map(widened), Encoding::SelfDescribing.to_bytes(&value)]
         .into_iter()
         .any(|again| again.is_ok_and(|again| again.len() == bytes.len()))
@@ -163,7 +167,8 @@ impl<T: Serialize + DeserializeOwned> Reading<T> {
     }
 }
 
-/// A hash map has another order after each decoding, also if it is written as a list or a text.
+/// A hash that ignores the order of the bytes. A hash map has another order after each decoding, even if it is
+/// serialised as a list or a text.
 fn hash_in_any_order(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |sum, byte| sum.wrapping_add(mix(u64::from(*byte) + 1)))
 }

@@ -1,12 +1,12 @@
-//! Stores the changes of durable actors, in their order, and holds their answers back until then.
+//! Commits the changes of durable actors to the log in their order, and holds their answers back until then.
 //!
-//! One command is open at a time, and takes all changes that have arrived meanwhile. An answer without a change goes
-//! through a command too: only the log can confirm that this node still owns the shard.
+//! One command is in flight at a time, and the next one takes all changes that have arrived meanwhile (group commit).
+//! An answer without a change goes through a command too, because only the log can confirm that this node still owns
+//! the shard.
 
 use super::LOG;
 use super::holds::{HOLD_BYTES, Hold, ScopedKey};
-use super::ledger::{Receipt, ShardWrite, StoredTimer, Supplement, WholeWrite};
-use super::mail::MailChange;
+use super::ledger::{MailChange, Receipt, ShardWrite, StoredTimer, Supplement, WholeWrite};
 use super::registry::Command;
 use super::timers::Timer;
 use super::wire::{Outcome, RequestHead, hash};
@@ -49,7 +49,7 @@ pub(super) struct UsedKey {
 }
 
 #[derive(Default)]
-pub(super) struct Storage {
+pub(super) struct CommitQueue {
     /// Each change with its time and its size. The open command has the first `proposed` of them.
     staged: VecDeque<(Change, Time, usize)>,
     proposed: usize,
@@ -63,7 +63,7 @@ pub(super) struct Storage {
     has_warned: bool,
 }
 
-impl Storage {
+impl CommitQueue {
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= STAGED_BYTES_MAX
     }
@@ -101,7 +101,7 @@ impl Storage {
         given_up.into_iter().filter_map(|it| it.0.caller).collect()
     }
 
-    /// Returns the command to propose now. Its outcome goes to [`Storage::stored`] or [`Storage::failed`].
+    /// Returns the command to propose now. Its outcome goes to [`CommitQueue::stored`] or [`CommitQueue::failed`].
     pub(super) fn command(&mut self, now: Time) -> Option<Command> {
         if self.is_proposing || self.staged.is_empty() || now < self.retry_at {
             return None;
@@ -182,7 +182,7 @@ impl Change {
             holds.extend(used.holds.iter().map(|hold| (used.key, *hold)));
         }
         let (Some((sender, head)), Outcome::Done(answer)) = (&self.caller, &self.outcome) else { return };
-        // A read may simply run again, and its answer can be large.
+        // A call that has changed nothing gets no receipt: it can simply run again, and its answer can be large.
         let sends = self.mail.iter().any(|change| matches!(change, MailChange::Send(..)));
         if head.is_tell || self.state.is_some() || !self.timers.is_empty() || sends {
             // The record of the idempotency key has the answer already.

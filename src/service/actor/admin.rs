@@ -1,12 +1,14 @@
-//! Answers the node's page, and `nodewright actors` on the node's port. Requests and answers are in postcard, and variants are only appended.
+//! Serves `nodewright actors` on the node's port, and the node's web page.
+//!
+//! Requests and answers are in postcard, and nodes of other releases read them. So variants may only be appended.
 
 use super::definition::Actor;
-use super::handle::ActorHandle;
-use super::managing::{PAGE_MAX, migrate_page, stored_state};
-use super::parked::ParkedMessage;
+use super::encoding::split_version;
+use super::handle::{ActorHandle, PAGE_MAX, migrate_page, stored_state};
+use super::retries::ParkedMessage;
 use super::store::{StoreOrder, StoreStatus};
+use super::stored_value;
 use super::tasks::block_on;
-use super::{timer_message, versions};
 use nodewright::error::Effect;
 use nodewright::overview::StateSource;
 use nodewright::{Bytes, CallError, Encoding};
@@ -27,7 +29,7 @@ pub enum ServiceRequest {
     Parked(Option<u128>),
     Retry(String, u128),
     Drop(String, u128),
-    /// Migrates the page of keys behind this one.
+    /// Migrates the page of keys after this one.
     Migrate(String),
     Store(StoreOrder),
 }
@@ -36,7 +38,7 @@ pub enum ServiceRequest {
 pub enum ServiceAnswer {
     /// The cause, and whether the request may be done.
     Error(String, bool),
-    /// Empty behind the last key.
+    /// Empty after the last key.
     Keys(Vec<String>),
     /// The version and the CBOR.
     State(Option<(u16, Bytes)>),
@@ -71,7 +73,7 @@ fn answer<A: Actor>(actors: &ActorHandle<A>, request: ServiceRequest) -> Result<
         ServiceRequest::Parked(after) => {
             let mut page = actors.parked(after, PAGE_MAX, timeout)?;
             for parked in page.iter_mut().filter(|_| A::ENCODING == Encoding::Compact) {
-                parked.body = parked.body.slice_ref(timer_message::copy(timer_message::STORED_MESSAGE, &parked.body));
+                parked.body = parked.body.slice_ref(stored_value::copy(stored_value::STORED_MESSAGE, &parked.body));
             }
             ServiceAnswer::Parked(page)
         }
@@ -87,7 +89,7 @@ fn answer<A: Actor>(actors: &ActorHandle<A>, request: ServiceRequest) -> Result<
 
 fn version_and_cbor<A: Actor>(actors: &ActorHandle<A>, key: String) -> Result<Option<(u16, Bytes)>, CallError> {
     Ok(block_on(stored_state(&actors.states(SERVICE_TIMEOUT)?, key))?.map(|state| {
-        let (version, cbor) = versions::split(&state);
+        let (version, cbor) = split_version(&state);
         (version, state.slice_ref(cbor))
     }))
 }

@@ -1,4 +1,4 @@
-//! Tells the overview the numbers of one type of actors, and whether the type works.
+//! Reports the gauges and the health of one type of actors to the overview.
 
 use super::definition::Actor;
 use super::owner::Owner;
@@ -30,25 +30,26 @@ pub(super) struct Observed<'a, A: Actor> {
     pub(super) limits: &'a Limits,
     pub(super) owner: &'a Owner<A>,
     pub(super) placement: &'a Placement,
-    pub(super) seat_error: Option<&'a str>,
+    pub(super) lease_error: Option<&'a str>,
     pub(super) open_calls: usize,
-    /// The calls and requests that have found no room.
+    /// The number of calls and requests that were refused because of an overload.
     pub(super) refused: u64,
     pub(super) has_lost_tokio: bool,
     pub(super) database_problem: Option<&'a str>,
-    /// The start and the key of the oldest handler that has a thread, and of the oldest that waits, perhaps for the first.
+    /// The start time and the key of the oldest handler that occupies a thread, and of the oldest suspended handler,
+    /// which may be waiting for the first.
     pub(super) oldest_handlers: [Option<(Time, Arc<str>)>; 2],
 }
 
-/// The last publication.
+/// What was last published, and when.
 #[derive(Default)]
-pub(super) struct Condition {
+pub(super) struct Health {
     gauges: Option<Gauges>,
     at: Time,
     handled: u64,
 }
 
-impl Condition {
+impl Health {
     pub(super) fn is_due(&self, now: Time) -> bool {
         now.since(self.at) >= PUBLISH_EVERY
     }
@@ -58,9 +59,10 @@ impl Condition {
         let [shards, live, handled, failed] = owner.counts();
         let rate = (handled - self.handled) as f64 / now.since(self.at).as_secs_f64();
         let is_unhosted = placement.hosts().is_empty() && !placement.places().is_empty();
-        let (failing_timers, (waiting, parked)) = (owner.failing_timers(), owner.peek_post().counts());
-        let (stuck, failing_messages) = (owner.peek_post().stuck(now), owner.peek_post().failing());
-        // The verdict prefers a warning of the gauges, but the problem may be the cause of the failures.
+        let (failing_timers, (waiting, parked)) = (owner.failing_timers(), owner.stored_messages().counts());
+        let (stuck, failing_messages) = (owner.stored_messages().stuck(now), owner.stored_messages().failing());
+        // The health summary shows a warning of the gauges in preference to the health check. But `problem` may be the
+        // cause of failing timers and messages, so it suppresses the warnings about them.
         let problem: Option<Problem> = seen.problem(now);
         let gauges = Gauges::new("actors", A::NAME)
             .with("shards", shards)
@@ -77,7 +79,7 @@ impl Condition {
             .with("full_receivers", owner.full_receivers() as u64)
             .with("overloads_total", seen.refused)
             .warn(
-                seen.seat_error
+                seen.lease_error
                     .or(is_unhosted.then_some(NO_HOST))
                     .or((failing_timers > 0 && problem.is_none()).then_some(TIMERS_FAIL))
                     .or(stuck.as_deref())
@@ -87,7 +89,7 @@ impl Condition {
         if self.gauges.as_ref() != Some(&gauges) {
             cx.publish(gauges.clone());
         }
-        *self = Condition { gauges: Some(gauges), at: now, handled };
+        *self = Health { gauges: Some(gauges), at: now, handled };
         cx.publish(seen.proof(cx.me(), problem));
     }
 }

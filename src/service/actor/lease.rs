@@ -1,33 +1,39 @@
-//! This node's seat among the hosts.
+//! This node's leases: its membership among the hosts of a type, and its right to run each shard.
 //!
-//! A host holds a lock with a name of its own, and joins the placement under that lock. Each host also waits for the lock
-//! of the next host, in a ring. Who gets such a lock knows that the other's lease has ended, and reports its departure.
-//! No host can report the last one. So the other nodes wait for a lock too, while they hear from no host.
+//! A host holds a lock with a unique name in the replicated map, and joins the placement under that lock's fence. The
+//! hosts form a ring, in which each also waits for the lock of the next. A host that gets this lock knows that the
+//! other's lease has expired, and reports its departure to the registry.
+//!
+//! When the last host fails, no host is left to report it. So the nodes that do not host also wait for a lock, while no
+//! host seems to be alive.
 
 use super::LOG;
 use super::placement::{Ability, Host, HostId, Placement};
 use super::registry::Command;
 use super::settings::Limits;
-use nodewright::CallError;
 use nodewright::component::Time;
 use nodewright::id::Incarnation;
 use nodewright::map::calls::HeldLease;
+use nodewright::{CallError, NodeHandle};
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long the first hosts wait for the other voters before they share the shards among themselves.
 const GATHER_TIME: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// What the seat needs from the node.
+/// What the component must do for the host lease.
 pub(super) enum Step {
-    /// Take this lock. The outcome goes to [`Seat::locked`].
+    /// Take this lock. The outcome goes to [`HostLease::locked`].
     Lock(String),
-    /// Propose under the fence of the lease. The outcome goes to [`Seat::committed`].
+    /// Propose under the fence of the lease. The outcome goes to [`HostLease::committed`].
     Propose(Command, HeldLease),
 }
 
-pub(super) struct Seat {
+/// Acquires the lock of a host, joins the placement, and keeps the placement informed about this node.
+pub(super) struct HostLease {
     name: &'static str,
     limits: Limits,
     voters: u16,
@@ -50,9 +56,9 @@ struct Holding {
     joined: Option<(u64, Time)>,
 }
 
-impl Seat {
+impl HostLease {
     pub(super) fn new(name: &'static str, limits: Limits) -> Self {
-        Seat {
+        HostLease {
             name,
             limits,
             voters: 0,
@@ -77,7 +83,7 @@ impl Seat {
     }
 
     /// Returns this node's id and lease, once it has joined.
-    pub(super) fn tenancy(&self) -> Option<(HostId, &HeldLease)> {
+    pub(super) fn joined(&self) -> Option<(HostId, &HeldLease)> {
         self.holding.as_ref().filter(|it| it.joined.is_some()).map(|it| (it.id, &it.lease))
     }
 
@@ -90,7 +96,7 @@ impl Seat {
         self.is_retiring = true;
     }
 
-    pub(super) fn is_vacant(&self) -> bool {
+    pub(super) fn is_released(&self) -> bool {
         self.holding.is_none()
     }
 
@@ -99,7 +105,7 @@ impl Seat {
         self.last_error.as_deref()
     }
 
-    /// Gives up a seat that the lease or the placement has ended. Returns whether that has happened.
+    /// Drops the lease if it has expired, or if the placement has removed this host. Returns whether that has happened.
     pub(super) fn check(&mut self, placement: &Placement, now: Time) -> bool {
         let Some(Holding { id, lease, joined }) = &self.holding else { return false };
         let is_removed = joined.is_some_and(|it| it.0 <= placement.version()) && !placement.hosts().contains_key(id);
@@ -113,14 +119,14 @@ impl Seat {
         true
     }
 
-    /// Returns the next host to watch, and its lock. After the wait, and after the report, call [`Seat::watched`].
+    /// Returns the next host to watch, and its lock. After the wait, and after the report, call [`HostLease::watched`].
     pub(super) fn watch(
         &mut self,
         placement: &Placement,
         is_alive: impl Fn(Incarnation) -> bool,
     ) -> Option<(HostId, String)> {
         let hosts = placement.hosts();
-        let (next, host) = match self.tenancy() {
+        let (next, host) = match self.joined() {
             _ if planted!(self.limits.mutant, NobodyWatches) => None,
             Some((id, _)) => hosts.range(id + 1..).chain(hosts.range(..id)).next(),
             None if self.is_retiring && !hosts.values().any(|host| is_alive(host.incarnation)) => {
@@ -193,7 +199,8 @@ impl Seat {
 
     /// Takes the log index of a proposal, or the registry's reason to reject it.
     pub(super) fn committed(&mut self, outcome: Result<Result<u64, String>, CallError>, now: Time) {
-        // The placement needs a moment to show the change, and the same command would follow.
+        // The polled placement shows the change only a moment later. Without this pause, the same command would be
+        // proposed again.
         self.free_at = Some(now + Duration::from_millis(10));
         match (outcome, &mut self.holding) {
             (Ok(Ok(index)), Some(holding)) => {
@@ -220,5 +227,32 @@ impl Seat {
         {
             log::warn!(target: LOG, "the actors '{}' wait for the log: {why}", self.name);
         }
+    }
+}
+
+/// This node's right to run the actors of one shard in one epoch. It ends with the host's lease, or when the shard
+/// closes. Turns check it on their own threads.
+pub(super) struct ShardLease {
+    lease: HeldLease,
+    node: NodeHandle,
+    is_over: AtomicBool,
+}
+
+impl ShardLease {
+    pub(super) fn new(lease: HeldLease, node: NodeHandle) -> Arc<Self> {
+        Arc::new(ShardLease { lease, node, is_over: AtomicBool::new(false) })
+    }
+
+    /// Returns the time of the node that holds the lease.
+    pub(super) fn now(&self) -> Time {
+        self.node.now()
+    }
+
+    pub(super) fn end(&self) {
+        self.is_over.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_valid(&self, now: Time) -> bool {
+        !self.is_over.load(Ordering::Relaxed) && self.lease.is_valid(now)
     }
 }

@@ -1,14 +1,19 @@
-//! Moves states between the log and the database, one step at a time. Any node may take a step, also a late one.
+//! Moves states between the log and the database, and follows an operator's orders about the database.
+//!
+//! The write-behind goes in steps: pack a [shipment](super::shipping), write it to the database, confirm it in the log.
+//! A move back to the log imports one page in each step. Any node may take a step, and a repeated or late step is
+//! harmless.
 
 use super::database::{Binding, Failure, FailureKind, Query, Rows};
-use super::overwrites::Overwrites;
+use super::ledger::Found;
 use super::registry::Records;
 use super::shipping::{Head, Phase, ShippingStep};
 use super::states::{HAS_LEFT, NEWER, OLDER, States};
 use super::store::{StatesHome, StoreOrder, StoreStatus};
 use super::wire::mix;
-use nodewright::CallError;
 use nodewright::machine::{Consistency, ReadTime};
+use nodewright::{Bytes, CallError};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +28,10 @@ const NO_ROOM: &str = "the states do not fit the log: raise `Actors::stored_byte
 const STILL_PROMOTED: &str = "this is a former primary, and the nodes have just met the promoted server: stop that \
     one, and repeat this after 40 s";
 const NOT_ATTACHED: &str = "these actors have no database yet: give all hosts `Actors::store`";
+/// The number of states that [`Overwrites`] compares at once.
+const COMPARED_KEYS_MAX: usize = 1000;
+/// A refusal names at most so many rows.
+const NAMED_ROWS_MAX: usize = 100;
 
 /// Takes the next step. Returns whether there was one.
 pub(super) async fn advance(states: &States) -> Result<bool, Failure> {
@@ -42,10 +51,10 @@ pub(super) async fn advance(states: &States) -> Result<bool, Failure> {
         }
         // The rest of the budget is for the calls.
         Phase::Returning(_) if !has_room(states, bytes) => {
-            return Err(Failure { kind: FailureKind::LogFull, ..Failure::lasting(NO_ROOM) });
+            return Err(Failure { kind: FailureKind::LogFull, ..Failure::permanent(NO_ROOM) });
         }
         Phase::Returning(after) => {
-            let Some(page) = states.proven(page_after(&after), seen).await? else { return Ok(false) };
+            let Some(page) = states.query_verified(page_after(&after), seen).await? else { return Ok(false) };
             let page = page.rows.into_iter().filter_map(|(key, state)| Some((key, state?))).collect();
             states.propose(ShippingStep::Import(seen.confirmed, after, page)).await?;
         }
@@ -58,11 +67,11 @@ fn page_after(key: &str) -> Query {
     Query::Scan { prefix: String::new(), after: key.into(), limit: PAGE_STATES_MAX, is_whole: true }
 }
 
-/// Proves that a move to the log can read its next states.
+/// Checks that a move to the log can read its next page of states.
 async fn check_return(states: &States) -> Result<(), Failure> {
     let look = |it: &Records| (it.ledger().shipping().phase().clone(), it.ledger().shipping().heads());
     match states.read(Consistency::Stale, look).await? {
-        (Phase::Returning(after), seen) => states.proven(page_after(&after), seen).await.map(drop),
+        (Phase::Returning(after), seen) => states.query_verified(page_after(&after), seen).await.map(drop),
         _ => Ok(()),
     }
 }
@@ -80,8 +89,9 @@ async fn ship(states: &States) -> Result<bool, Failure> {
     }
     let answer = states.query_current(Query::Ship(binding, Arc::new(shipment)), seen).await?;
     if answer.binding.is_none() {
-        // Either another node is ahead, or this names the fault.
-        return states.proven(Query::Load(Vec::new()), seen).await.map(|_| false);
+        // The database has refused the shipment. Either another node has already shipped further, or this query fails
+        // with the cause.
+        return states.query_verified(Query::Load(Vec::new()), seen).await.map(|_| false);
     }
     states.accept(seen, &answer).await?;
     states.propose(ShippingStep::Confirm(head)).await?;
@@ -103,7 +113,7 @@ pub(super) async fn manage(states: States, order: StoreOrder) -> Result<StoreSta
         StoreOrder::Pause(time) => pause(&states, time).await?,
         StoreOrder::MoveToLog => states.propose(ShippingStep::Return).await?,
         _ => {
-            // Without this proof, the log would wait for a database that nobody has.
+            // Without this check, the log could switch to a database that no host can reach.
             states.check().await?;
             states.propose(ShippingStep::Resume).await?;
         }
@@ -114,7 +124,8 @@ pub(super) async fn manage(states: States, order: StoreOrder) -> Result<StoreSta
     })
 }
 
-/// Waits for an open shipment. A dump without it would not fit a later backup of the cluster.
+/// Pauses the shipments, and waits until the open one is confirmed. A dump without that shipment would not fit a later
+/// backup of the cluster.
 async fn pause(states: &States, time: Duration) -> Result<(), CallError> {
     states.propose(ShippingStep::Pause(time)).await?;
     let is_open = |it: &Records| it.ledger().shipping().open().is_some();
@@ -137,18 +148,21 @@ async fn adopt(states: &States, anyway: bool) -> Result<(), CallError> {
     if !anyway {
         return bind(states, Misfit::Refuse).await;
     }
-    // The last step of a move would delete these rows, and a move back would revive deleted actors.
+    // The states have moved to the log, but this database has rows. If it were adopted, the last step of that move
+    // would delete them, and a move back would revive deleted actors.
     let has_left = |it: &Records| it.ledger().shipping().has_left();
     if states.read(Consistency::Linearizable, has_left).await? && !found.rows.is_empty() {
         return bind(states, Misfit::HasLeft).await;
     }
-    // A refusal should come before any change. But a damaged copy shows its rows only after it has been accepted.
+    // Look for overwrites first, so that a refusal changes nothing. A damaged copy shows its rows only after it is
+    // accepted; then `bind` compares them.
     let overwrites = match Overwrites::find(states).await {
-        Err(failure) if failure.is_lasting => None,
+        Err(failure) if failure.is_permanent => None,
         found => found?,
     };
     let is_compared = overwrites.map(Overwrites::refuse).transpose()?.is_some();
-    // The new stamp fits the log only after `Adopt`, which restarts all actors. Its statement may go on after a failure.
+    // `AcceptCopy` gives the table a new stamp, which fits the log only after `Adopt` has restarted all actors. The
+    // statement may take effect even after an error, so each failure from here on has an unknown outcome.
     let accepted = async {
         states.query(Query::AcceptCopy).await?;
         bind(states, Misfit::Take { is_compared }).await
@@ -173,12 +187,13 @@ enum Misfit {
 async fn bind(states: &States, misfit: Misfit) -> Result<(), CallError> {
     let look = |it: &Records| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
     let ((is_unused, seen), cluster) = (states.read(Consistency::Linearizable, look).await?, states.cluster().await?);
-    // A former primary that fits the log has lost nothing.
+    // This query also accepts a former primary. If that fits the log, it has lost nothing.
     let Rows { binding: found, timeline, .. } = states.query(Query::Load(Vec::new())).await?;
-    // With the first head, a host would take the table for an empty one, and no live actor would restart.
+    // A table without a binding gets a fresh stamp. With the default head, the hosts would take it for an empty table,
+    // and live actors would not restart.
     let head = found.map_or(Head { stamp: mix(seen.confirmed.stamp ^ cluster) | 1, ..Head::default() }, |it| it.head);
     if found.is_none() || !seen.has(head) {
-        // A cluster that works may have moved on since the first look.
+        // A working cluster may have shipped more since the log was read. Then nothing needs adopting.
         if !is_unused && states.check().await.is_ok() {
             return Ok(());
         }
@@ -206,7 +221,7 @@ async fn bind(states: &States, misfit: Misfit) -> Result<(), CallError> {
             store.set_timeline(timeline);
             states.follow(seen.timeline, timeline).await?;
         }
-        // A restored log has the pause of its backup.
+        // A restored log still contains the pause during which its backup was made.
         if found != Some(wanted) {
             states.propose(ShippingStep::Pause(Duration::ZERO)).await?;
         }
@@ -237,4 +252,64 @@ async fn status(states: &States) -> Result<StoreStatus, CallError> {
     }
     let paused_for = Duration::from_millis(usage.paused_until_ms).saturating_sub(date);
     Ok(StoreStatus { home, states_in_log: usage.states, paused_for, problem })
+}
+
+/// The keys of the rows that the log would overwrite or delete if it adopted a database that is ahead of it.
+///
+/// The states that the log has not shipped yet take precedence over the rows of their keys. That is right while the log
+/// is the newer side. But after the nodes were restored from older disks, the rows are newer.
+struct Overwrites(Vec<String>);
+
+impl Overwrites {
+    /// Compares the log with the database. Returns `None` if the database has no binding, which hides its rows.
+    async fn find(states: &States) -> Result<Option<Self>, Failure> {
+        // The log is read second, so that a shipment between the two reads cannot make the database look newer.
+        let Some(Binding { head, .. }) = states.query(Query::Load(Vec::new())).await?.binding else { return Ok(None) };
+        let look = |it: &Records| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
+        let (is_unused, seen) = states.read(Consistency::Linearizable, look).await?;
+        let is_ahead = is_unused || !seen.has(head) && head.number > seen.confirmed.number;
+        Ok(Some(Overwrites(if is_ahead { differing_rows(states).await? } else { Vec::new() })))
+    }
+
+    /// Refuses the adoption if it would overwrite any row.
+    fn refuse(self) -> Result<(), Failure> {
+        let count = self.0.len();
+        if count == 0 {
+            return Ok(());
+        }
+        let named = &self.0[..count.min(NAMED_ROWS_MAX)];
+        let more = if count > NAMED_ROWS_MAX { ", and more" } else { "" };
+        Err(Failure::permanent(format!(
+            "the database is not adopted: it is ahead of the log, whose older states would overwrite {count} of its \
+             rows: {named:?}{more}. To keep the rows, start the nodes with their newest disks, or with new folders. To \
+             keep the states in the log, delete these rows in SQL"
+        )))
+    }
+}
+
+/// Lists the keys that have a row, and another state or a deletion in the log.
+async fn differing_rows(states: &States) -> Result<Vec<String>, Failure> {
+    let (mut differing, mut after) = (Vec::new(), String::new());
+    loop {
+        let mut in_log = states.read(Consistency::Stale, move |it| states_after(it, &after)).await?;
+        if in_log.is_empty() {
+            return Ok(differing);
+        }
+        // The answer may cover only the first keys. The next page then begins after those.
+        let rows = states.query(Query::Load(in_log.keys().cloned().collect())).await?.rows;
+        let (last, _) =
+            rows.last().ok_or_else(|| Failure::transient("the database has changed meanwhile: try again"))?;
+        after = last.clone();
+        let differs = |(key, row): &(String, Option<Bytes>)| row.is_some() && in_log.remove(key).flatten() != *row;
+        differing.extend(rows.into_iter().filter(differs).map(|(key, _)| key));
+    }
+}
+
+/// Returns the next states in the log. `None` is a deletion.
+fn states_after(records: &Records, after: &str) -> BTreeMap<String, Option<Bytes>> {
+    let with_state = |key: String| match records.find(&key) {
+        Found::InLog(state) => Some((key, state)),
+        Found::InDatabase => None,
+    };
+    records.ledger().keys("", after, COMPARED_KEYS_MAX).into_keys().filter_map(with_state).collect()
 }

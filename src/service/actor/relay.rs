@@ -1,15 +1,16 @@
-//! Takes stored messages to the owners of their receivers, through this node's component for the receiving type.
+//! Sends stored messages to the owners of their receivers, as calls through this node's component for the receiving
+//! type.
 
 use super::component::Submit;
-use super::courier::{Allowances, Run};
 use super::definition::{Actor, FullName, padded, trimmed};
-use super::inbox::Parcel;
+use super::inbox::MessageBatch;
+use super::outbox::{Allowances, Run};
 use super::placement::shard_of;
 use super::registry::{ATTEMPT, Registry};
 use super::sender::{Envelope, NO_HOST};
 use super::settings::{Actors, Receiver};
 use super::tasks::{Boxed, all};
-use super::wire::{Errand, hash, records};
+use super::wire::{RequestKind, hash, records};
 use nodewright::component::{Context, Input, Manifest, NetComponent, RunMode};
 use nodewright::error::Fault;
 use nodewright::machine::{Consistency, Read};
@@ -18,8 +19,8 @@ use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-/// A parcel takes runs up to this size, or one larger run.
-const PARCEL_BYTES: usize = 256 << 10;
+/// A batch takes runs up to this size, or one larger run.
+const BATCH_BYTES: usize = 256 << 10;
 /// Longer than the usual lease, so that a delivery follows a shard to its next owner.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -35,7 +36,7 @@ impl<A: Actor> Actors<A> {
     }
 }
 
-/// Ends when the receivers have stored all messages.
+/// Sends `runs` to the actors `B`. The future ends when the receivers have stored all messages.
 fn deliver<B: Actor>(
     node: NodeHandle,
     from_type: &'static str,
@@ -44,19 +45,22 @@ fn deliver<B: Actor>(
     Box::pin(async move {
         let count = Read::new(Consistency::Stale, |it: &Registry<B>| it.placement().places().len());
         let shards = node.call_async(count, ATTEMPT).await?;
-        let parcels = pack(from_type, runs, shards).ok_or_else(|| CallError::Refused(NO_HOST.into()))?;
-        let submit = |parcel: &Parcel| {
-            let envelope = Envelope::errand(Errand::Accept, &parcel.messages[0].2.to, parcel, TIMEOUT);
+        let batches = pack(from_type, runs, shards).ok_or_else(|| CallError::Refused(NO_HOST.into()))?;
+        let submit = |batch: &MessageBatch| {
+            let envelope = Envelope::request(RequestKind::Accept, &batch.messages[0].2.to, batch, TIMEOUT);
             node.call_async(Submit::<B>(envelope, PhantomData), TIMEOUT)
         };
-        let calls = Vec::from_iter(parcels.iter().map(submit));
+        let calls = Vec::from_iter(batches.iter().map(submit));
         let answers = all(calls).await?;
         Ok(answers.iter().flat_map(|answer| records::<(String, u64)>(answer.get(1..).unwrap_or_default())).collect())
     })
 }
 
-/// A run is never split between two parcels for one shard. If only the second arrived, the mark would pass the first.
-fn pack(from_type: &str, runs: Vec<Run>, shards: usize) -> Option<Vec<Parcel>> {
+/// Sorts the messages into batches by receiving shard. Returns `None` if the receiving type has no shards yet.
+///
+/// The messages of one run for one shard stay in one batch. If they were split and only the second batch arrived, the
+/// receiver's mark would pass the first, whose messages would then be dropped as duplicates.
+fn pack(from_type: &str, runs: Vec<Run>, shards: usize) -> Option<Vec<MessageBatch>> {
     let (mut full, mut open) = (Vec::new(), BTreeMap::<u16, (usize, Vec<_>)>::new());
     for (source, run) in runs {
         let mut shares = BTreeMap::<u16, (usize, Vec<_>)>::new();
@@ -66,19 +70,20 @@ fn pack(from_type: &str, runs: Vec<Run>, shards: usize) -> Option<Vec<Parcel>> {
             share.push((source, number, message));
         }
         for (shard, (bytes, share)) in shares {
-            let parcel = open.entry(shard).or_default();
-            if parcel.0 > 0 && parcel.0 + bytes > PARCEL_BYTES {
-                full.push(std::mem::take(parcel));
+            let batch = open.entry(shard).or_default();
+            if batch.0 > 0 && batch.0 + bytes > BATCH_BYTES {
+                full.push(std::mem::take(batch));
             }
-            parcel.0 += bytes;
-            parcel.1.extend(share);
+            batch.0 += bytes;
+            batch.1.extend(share);
         }
     }
-    let parcel = |(_, messages)| Parcel { from_type: from_type.into(), messages };
-    Some(full.into_iter().chain(open.into_values()).map(parcel).collect())
+    let batch = |(_, messages)| MessageBatch { from_type: from_type.into(), messages };
+    Some(full.into_iter().chain(open.into_values()).map(batch).collect())
 }
 
-/// A component that only requires the receivers of `A`. Two types may send to each other, so neither can require the other.
+/// An empty component whose manifest requires the receiving types of `A`, so that a node without them does not start.
+/// The component of `A` cannot do that itself: two types may send to each other, which would be a cycle.
 pub(super) struct Receivers<A>(Vec<&'static str>, PhantomData<fn(A)>);
 
 impl<A: Actor> Receivers<A> {
