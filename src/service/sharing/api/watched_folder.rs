@@ -458,7 +458,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_file_stays_seen_only_in_the_same_filling() {
+    fn a_missing_file_stays_seen_only_until_the_content_is_replaced() {
         for (restarts, inode, time, stays) in
             [(false, 1, 1, true), (false, 2, 1, false), (false, 1, 2, false), (true, 2, 1, true), (true, 1, 2, false)]
         {

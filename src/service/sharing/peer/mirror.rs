@@ -342,9 +342,8 @@ impl Resync {
 
 #[cfg(test)]
 mod tests {
-    use super::{signed_name, *};
-    use crate::service::sharing::secret::{Entropy, Secret};
-    use crate::service::sharing::titles::CircleText;
+    use super::*;
+    use crate::service::sharing::secret::Secret;
 
     #[test]
     fn a_node_that_knows_the_title_key_cannot_swap_a_key() {
