@@ -31,10 +31,11 @@ pub trait Actor: Sized + Send + 'static {
     /// With `Encoding::Compact`, stored timers and the answers that are kept for idempotency keys are still read by
     /// name. So a renamed variant or field needs an `alias`.
     ///
-    /// That does not work for a value without a self-describing form, or whose form is above 64 KiB, or above 256 bytes
-    /// for an answer. Such a value is refused after any change of the fields and variants that it uses, and also if
-    /// decoding later gives other content. That comparison ignores the order of its bytes. Of a value with a fresh
-    /// nonce, it sees only the variants and the length.
+    /// To allow that, a self-describing copy is stored beside the compact bytes. If the value has no such form, or the
+    /// copy would exceed 64 KiB (256 bytes for an answer), only a hash is stored. A later program then refuses the
+    /// value if the fields and variants that it uses have changed, or if it decodes to other content. The hash ignores
+    /// the order of the bytes. If a value is encoded differently each time, as with a fresh nonce, the hash covers only
+    /// its variants and its length.
     const ENCODING: Encoding = Encoding::SelfDescribing;
     /// What callers send; at most 1 MiB when encoded.
     type Message: Serialize + DeserializeOwned + Send + 'static;
@@ -111,10 +112,10 @@ impl<A: Actor> ActorContext<A> {
 
     /// Identifies the message among those of all actors. If a failure makes a handler run again for one message, it gets the same id.
     ///
-    /// Pass it to [`ask_with_key`](super::ActorHandle::ask_with_key), so that a call to another actor has one effect.
-    /// For several calls to one key, use `id ^ 1`, `id ^ 2` and so on. A durable actor keeps such a key through an
-    /// outage of any length of its own type or a calling one. A caller that is no actor must still repeat a failed call
-    /// within the life of its key.
+    /// Pass it to [`ask_with_key`](super::ActorHandle::ask_with_key), so that a call to another actor takes effect only
+    /// once. For several calls to the same actor, use `id ^ 1`, `id ^ 2` and so on. A durable actor keeps such a key
+    /// however long its own type or a calling type is down. A caller that is not an actor must still repeat a failed
+    /// call within the lifetime of its key.
     ///
     /// A new call has a new id, also if it is the caller's second attempt. For an effect outside the cluster, see
     /// [`ActorContext::effect_key`].
@@ -130,7 +131,8 @@ impl<A: Actor> ActorContext<A> {
     /// These rules hold along a chain of asks, with or without keys. If the called type or one of its callers lacks a
     /// host or its database, at most three minutes of that outage count.
     ///
-    /// Outside of timers, calls with keys fail once the key might have expired:
+    /// A call whose key might have expired could take effect twice, so it fails instead. The keys of a timer do not
+    /// expire while it is stored. Elsewhere, calls with keys fail in these cases:
     ///
     /// - In the handler of a call, they fail 9 minutes after that call's timeout, if the handler runs again or repeats
     ///   a call. Each call with a key counts as a second run, and the handlers of a chain share these 9 minutes.
@@ -169,7 +171,7 @@ impl<A: Actor> ActorContext<A> {
     /// KiB in all. These limits hold:
     ///
     /// - Above the sender's `stored_bytes`, calls fail if they send. Timers and stored messages may fill that budget
-    ///   twice, so that a circle drains; then they fail, too.
+    ///   twice, so that actors which send to each other in a cycle can catch up; beyond that, they fail too.
     /// - The messages that wait at one host may take a quarter of `stored_bytes`, and the receiver may fill its budget
     ///   three times. Further messages wait at their senders.
     /// - A key with more than 1/64 of `stored_bytes` does not count for that quarter, and may take as much of the budget

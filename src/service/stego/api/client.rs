@@ -218,7 +218,7 @@ impl StegoClient {
                     std::thread::sleep(Timeout::new(time, until).left(0).unwrap_or_default());
                     ClientEvent::Waited
                 }
-                ClientAction::Look(image) => {
+                ClientAction::Verify(image) => {
                     if verify_payload(&image, &payload, format) {
                         result = image;
                         ClientEvent::Good

@@ -29,11 +29,11 @@ settings! {
         /// Bytes of memory for all images that are processed at the same time. Tasks wait until there is room.
         memory: u64 = 1 << 30;
         /// Period in which a server reports its load to the other servers.
-        report_every: Duration = Config::default().publish_every;
+        report_every: Duration = Config::default().report_every;
         /// Period in which the leader looks for tasks of failed servers.
-        check_every: Duration = Config::default().look_every;
+        check_every: Duration = Config::default().check_every;
         /// Time that a new leader waits for the first report of a server. Then the server's tasks are assigned again.
-        report_timeout: Duration = Config::default().unheard_after;
+        report_timeout: Duration = Config::default().report_timeout;
         /// Cover image for clients that send only a payload.
         cover_file: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into()), as "\"cover.png\"";
         /// File with a token, in one line. Every client must send the token. Without a token, clients on other
@@ -67,9 +67,9 @@ impl Steganography {
             frame_bytes_max: in_range("max_request", self.max_request, 64 << 10..=LIMIT_BYTES_MAX as u64)? as usize,
             frame_timeout: in_range("request_timeout", self.request_timeout, times())?,
             memory: MemoryBudget::new(self.memory),
-            publish_every: in_range("report_every", self.report_every, times())?,
-            look_every: in_range("check_every", self.check_every, times())?,
-            unheard_after: self.report_timeout,
+            report_every: in_range("report_every", self.report_every, times())?,
+            check_every: in_range("check_every", self.check_every, times())?,
+            report_timeout: self.report_timeout,
             cover: self.cover_file.as_ref().map(read_cover).transpose()?,
             publish_results: self.publish_results,
             ..Config::default()

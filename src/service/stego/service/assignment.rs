@@ -155,7 +155,7 @@ impl Assigner {
                 }
             } else if orphans.len() < room
                 && !planted!(self.config.mutant, OrphansForgotten)
-                && servers.has_failed(known.assignment.server, led, self.config.unheard_after)
+                && servers.has_failed(known.assignment.server, led, self.config.report_timeout)
                 && !self.pending.contains_key(task)
             {
                 orphans.push(AssignRequest::again(task, known.assignment));

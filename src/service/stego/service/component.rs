@@ -88,8 +88,8 @@ impl From<Timer> for Signal {
 /// The component's timers.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Timer {
-    /// Publishes this server's load.
-    Publish,
+    /// Sends this server's load to the others.
+    ReportLoad,
     /// Checks for tasks of failed servers.
     Maintain,
     /// Reads the task history from the map again.
@@ -177,8 +177,8 @@ impl NetComponent for StegoService {
                 self.stats.server = boot.me.node.0;
                 self.stats.name = boot.name.to_string();
                 self.list_history(None, cx);
-                self.publish(cx);
-                cx.set_timer(Timer::Maintain, self.config.look_every);
+                self.report_load(cx);
+                cx.set_timer(Timer::Maintain, self.config.check_every);
             }
             Input::Message { from, head, .. } => self.message(from, head, cx),
             Input::Event(event) => self.event(event, cx),
@@ -190,10 +190,10 @@ impl NetComponent for StegoService {
                 self.servers.ended(*incarnation);
                 self.maintain(cx);
             }
-            Input::Signal(Signal::Timer(Timer::Publish)) => self.publish(cx),
+            Input::Signal(Signal::Timer(Timer::ReportLoad)) => self.report_load(cx),
             Input::Signal(Signal::Timer(Timer::Maintain)) => {
                 self.maintain(cx);
-                cx.set_timer(Timer::Maintain, self.config.look_every);
+                cx.set_timer(Timer::Maintain, self.config.check_every);
             }
             Input::Signal(Signal::Timer(Timer::Relist)) => self.list_history(None, cx),
             Input::Signal(Signal::Timer(Timer::Memory)) => self.resume_jobs(cx),
@@ -310,11 +310,11 @@ impl StegoService {
     }
 
     /// Sends this server's load to the other servers.
-    fn publish(&mut self, cx: Cx<'_, '_>) {
+    fn report_load(&mut self, cx: Cx<'_, '_>) {
         let load = self.load();
         self.servers.report(self.me, load.clone(), cx.now(), cx.now());
         cx.send(To::All, Lane::Probe, &Message::Load(load, cx.now()));
-        cx.set_timer(Timer::Publish, self.config.publish_every);
+        cx.set_timer(Timer::ReportLoad, self.config.report_every);
     }
 
     /// Reports the number of active tasks to the election, which includes it in the score.
@@ -653,7 +653,7 @@ impl StegoService {
     fn forward(&mut self, request: AssignRequest, deadline: Time, waiter: ReplyRecipient, cx: Cx<'_, '_>) {
         let timeout = deadline.since(cx.now()).min(self.config.leader_timeout);
         let leader = self.leader.as_ref().map(|elected| elected.leader);
-        // A leader that has not sent its clock yet sends it within `publish_every`.
+        // A leader that has not sent its clock yet sends it within `report_every`.
         let to = leader.and_then(|leader| Some((leader, self.servers.clock(leader)?)));
         let Some((leader, clock)) = to else { return self.refuse(waiter, TaskRejection::NoLeader, cx) };
         let Some(token) = self.awaiting_leader.add(&waiter) else {

@@ -18,13 +18,13 @@ pub struct Config {
     pub queue_max: u32,
     /// Interval between load reports to the other servers; default: 250 ms. A longer interval is safe, because the
     /// leader also counts its own assignments.
-    pub publish_every: Duration,
+    pub report_every: Duration,
     /// How often the leader checks for tasks of failed servers; default: 250 ms. Each suspicion also triggers a check.
-    pub look_every: Duration,
+    pub check_every: Duration,
     /// Timeout for the leader's reply; default: 2 s.
     pub leader_timeout: Duration,
     /// How long a new leader waits for a server's first load report before treating it as failed; default: 2 s.
-    pub unheard_after: Duration,
+    pub report_timeout: Duration,
     /// Time after which unacknowledged tasks are removed from the history; default: 10 min. The leader measures from
     /// the moment it first saw the task.
     pub keep: Duration,
@@ -65,10 +65,10 @@ impl Default for Config {
             address: String::new(),
             workers: 4,
             queue_max: 100,
-            publish_every: Duration::from_millis(250),
-            look_every: Duration::from_millis(250),
+            report_every: Duration::from_millis(250),
+            check_every: Duration::from_millis(250),
             leader_timeout: Duration::from_secs(2),
-            unheard_after: Duration::from_secs(2),
+            report_timeout: Duration::from_secs(2),
             keep: Duration::from_secs(600),
             history_max: 100_000,
             frame_bytes_max: 100 << 20,

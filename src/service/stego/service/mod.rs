@@ -24,8 +24,7 @@
 //! 4. The client sends the cover, the payload and the fencing token to the assigned server
 //!    (`connections`, `frame`, `binary`).
 //! 5. The server checks token and hash against its history, and reads the map if the history is older than the
-//!    token. Then it queues the task (`workers`). A full server rejects the task and requests a
-//!    reassignment.
+//!    token. Then it queues the task (`workers`). A full server rejects the task and requests a reassignment.
 //! 6. A worker embeds the payload, and the server returns the PNG as raw bytes.
 //! 7. The client extracts and verifies the payload, then sends an acknowledgement to any server. That server
 //!    deletes the entry *only at its known version*, so a duplicate acknowledgement has no effect.

@@ -80,9 +80,10 @@ impl StegoServers {
         }
     }
 
-    /// Returns whether this incarnation's tasks must be reassigned. `led` is the time since the leader's election.
-    pub(super) fn has_failed(&self, incarnation: Incarnation, led: Duration, unheard_after: Duration) -> bool {
-        self.is_up(incarnation).map_or(led >= unheard_after, |up| !up)
+    /// Returns whether this incarnation's tasks must be reassigned. `led` is the time since the leader's election: a
+    /// server that has not reported its load yet counts as failed once that reaches `report_timeout`.
+    pub(super) fn has_failed(&self, incarnation: Incarnation, led: Duration, report_timeout: Duration) -> bool {
+        self.is_up(incarnation).map_or(led >= report_timeout, |up| !up)
     }
 
     /// Returns the least loaded server, based on its load report and its assigned tasks (`open`). Servers with room

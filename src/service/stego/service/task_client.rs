@@ -31,7 +31,7 @@ pub enum ClientAction {
     /// Wait, then report [`ClientEvent::Waited`].
     Wait(Duration),
     /// Verify this result, then report [`ClientEvent::Good`] or [`ClientEvent::Bad`].
-    Look(Bytes),
+    Verify(Bytes),
     /// The task has succeeded and is acknowledged.
     Done,
     /// The task has failed permanently.
@@ -80,9 +80,9 @@ enum TaskClientState {
     Poll {
         last: Assignment,
         asked: usize,
-        had: bool,
+        is_known: bool,
     },
-    Look(Assignment),
+    Verify(Assignment),
     Acknowledge {
         asked: usize,
         failed: Option<String>,
@@ -99,10 +99,10 @@ pub struct TaskClient {
     servers: Vec<String>,
     /// Index of the server to try first.
     first: usize,
-    pace: RetryIntervals,
+    intervals: RetryIntervals,
     state: TaskClientState,
     /// Number of polling rounds with an unchanged assignment.
-    same: u32,
+    unchanged_rounds: u32,
     /// Number of retries so far.
     pub retries: u32,
     /// Address of the server that produced the result.
@@ -118,12 +118,24 @@ impl TaskClient {
         work: TaskInput,
         servers: Vec<String>,
         first: usize,
-        pace: RetryIntervals,
+        intervals: RetryIntervals,
     ) -> Self {
         let image = work.cover.as_ref().map(|cover| *blake3::hash(cover).as_bytes());
         let first = first % servers.len().max(1);
         let state = TaskClientState::Seek { asked: 0, refused: None };
-        TaskClient { task, key, image, work, servers, first, pace, state, same: 0, retries: 0, server: None }
+        TaskClient {
+            task,
+            key,
+            image,
+            work,
+            servers,
+            first,
+            intervals,
+            state,
+            unchanged_rounds: 0,
+            retries: 0,
+            server: None,
+        }
     }
 
     /// Returns the first action.
@@ -137,8 +149,8 @@ impl TaskClient {
     }
 
     /// Handles the outcome of the last action, and returns the next action.
-    pub fn handle(&mut self, told: ClientEvent) -> ClientAction {
-        match (std::mem::replace(&mut self.state, TaskClientState::Over), told) {
+    pub fn handle(&mut self, event: ClientEvent) -> ClientAction {
+        match (std::mem::replace(&mut self.state, TaskClientState::Over), event) {
             (TaskClientState::Seek { refused, .. }, ClientEvent::Waited) => self.seek(0, refused),
             (TaskClientState::Seek { .. }, ClientEvent::Answer(TaskReply::Assigned(assignment))) => {
                 self.submit(assignment)
@@ -156,7 +168,7 @@ impl TaskClient {
                 self.retries += 1;
                 self.first = (self.first + 1) % self.servers.len();
                 self.state = TaskClientState::Seek { asked: 0, refused };
-                ClientAction::Wait(self.pace.leaderless)
+                ClientAction::Wait(self.intervals.leaderless)
             }
             (TaskClientState::Seek { asked, refused }, _) => self.seek(asked + 1, refused),
 
@@ -173,13 +185,13 @@ impl TaskClient {
                 }
                 self.poll(last, asked + 1, true)
             }
-            (TaskClientState::Poll { last, asked, had }, _) => self.poll(last, asked + 1, had),
+            (TaskClientState::Poll { last, asked, is_known }, _) => self.poll(last, asked + 1, is_known),
 
-            (TaskClientState::Look(at), ClientEvent::Good) => {
+            (TaskClientState::Verify(at), ClientEvent::Good) => {
                 self.server = Some(at.address);
                 self.acknowledge(0, None)
             }
-            (TaskClientState::Look(at), _) => {
+            (TaskClientState::Verify(at), _) => {
                 self.retries += 1;
                 self.submit(at)
             }
@@ -206,7 +218,7 @@ impl TaskClient {
         self.state = TaskClientState::Seek { asked, refused };
         if wait {
             self.retries += 1;
-            return ClientAction::Wait(self.pace.poll);
+            return ClientAction::Wait(self.intervals.poll);
         }
         let owner = Some(self.key.hash());
         let request = TaskRequest::Assign { task: self.task.clone(), image: self.image, refused, owner };
@@ -219,7 +231,7 @@ impl TaskClient {
         }
         let request = TaskRequest::Submit { task: self.task.clone(), fence: Some(at.fence()), work: self.work.clone() };
         let server = at.address.clone();
-        self.same = 0;
+        self.unchanged_rounds = 0;
         self.state = TaskClientState::Submit(at);
         ClientAction::Ask { server, request }
     }
@@ -227,8 +239,8 @@ impl TaskClient {
     fn submitted(&mut self, at: Assignment, answer: TaskReply) -> ClientAction {
         match answer {
             TaskReply::Image(image) => {
-                self.state = TaskClientState::Look(at);
-                ClientAction::Look(image)
+                self.state = TaskClientState::Verify(at);
+                ClientAction::Verify(image)
             }
             TaskReply::Failed(why) => self.acknowledge(0, Some(why)),
             TaskReply::Assigned(now) => {
@@ -242,7 +254,7 @@ impl TaskClient {
             TaskReply::Full => {
                 self.retries += 1;
                 self.state = TaskClientState::Seek { asked: 0, refused: Some(at.attempt) };
-                ClientAction::Wait(self.pace.leaderless)
+                ClientAction::Wait(self.intervals.leaderless)
             }
             TaskReply::Refused(TaskRejection::NoSuchTask) => {
                 self.retries += 1;
@@ -256,30 +268,30 @@ impl TaskClient {
         }
     }
 
-    fn poll(&mut self, last: Assignment, asked: usize, had: bool) -> ClientAction {
+    fn poll(&mut self, last: Assignment, asked: usize, is_known: bool) -> ClientAction {
         if asked < self.servers.len() {
-            self.state = TaskClientState::Poll { last, asked, had };
+            self.state = TaskClientState::Poll { last, asked, is_known };
             return ClientAction::Ask {
                 server: self.nth(asked),
                 request: TaskRequest::Where { task: self.task.clone() },
             };
         }
-        if !had {
+        if !is_known {
             return self.seek(0, None);
         }
-        self.same += 1;
-        if self.same >= SAME_MAX {
+        self.unchanged_rounds += 1;
+        if self.unchanged_rounds >= SAME_MAX {
             return self.submit(last);
         }
-        self.state = TaskClientState::Poll { last, asked, had };
-        ClientAction::Wait(self.pace.poll)
+        self.state = TaskClientState::Poll { last, asked, is_known };
+        ClientAction::Wait(self.intervals.poll)
     }
 
     fn acknowledge(&mut self, asked: usize, failed: Option<String>) -> ClientAction {
         let wait = asked >= self.servers.len();
         self.state = TaskClientState::Acknowledge { asked, failed };
         if wait {
-            return ClientAction::Wait(self.pace.poll);
+            return ClientAction::Wait(self.intervals.poll);
         }
         let request = TaskRequest::Ack { task: self.task.clone(), key: Some(self.key) };
         ClientAction::Ask { server: self.nth(asked), request }
@@ -343,7 +355,7 @@ mod tests {
         assert!(matches!(asks(&step), ("b", TaskRequest::Submit { .. })));
         assert_eq!(
             client.handle(ClientEvent::Answer(TaskReply::Image("png".into()))),
-            ClientAction::Look("png".into())
+            ClientAction::Verify("png".into())
         );
         let step = client.handle(ClientEvent::Good);
         assert!(matches!(asks(&step), ("b", TaskRequest::Ack { .. })));

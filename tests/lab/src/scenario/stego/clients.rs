@@ -211,7 +211,7 @@ impl SimulatedClient {
                     self.state = SimulatedClientState::Waits(world.now() + time);
                     return;
                 }
-                ClientAction::Look(image) => {
+                ClientAction::Verify(image) => {
                     let reading = ExtractOptions { format: Some(Format::Raw), ..ExtractOptions::default() };
                     let found = extract(&image, &reading, None).map(|found| found.payload.bytes().to_vec());
                     if found.as_deref() != Ok(&self.text[..]) {
