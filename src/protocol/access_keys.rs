@@ -42,7 +42,7 @@ fn encoded(value: &impl Serialize) -> Vec<u8> {
     postcard::to_vec(value).expect("plain values can be encoded into memory")
 }
 
-/// See the module.
+/// The state machine that stores the keys.
 #[derive(Serialize, Deserialize, Default)]
 pub struct KeyMachine {
     keys: KeyRing,
@@ -85,7 +85,7 @@ impl StateMachine for KeyMachine {
         str::from_utf8(token.key()).ok().and_then(|name| self.keys.get(name)).is_some_and(|key| fence_of(key) == *token)
     }
 
-    /// A full disk must not keep a stolen key valid.
+    /// A removal is accepted even when the disk is full. Otherwise a stolen key would stay valid.
     fn needs_room(&self, command: &[u8]) -> bool {
         !matches!(postcard::from_bytes(command), Ok(KeyChange::Remove(_)))
     }

@@ -8,84 +8,84 @@ use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
 /// Number of entries per chunk.
-const PIECE: usize = 64;
+const CHUNK_ENTRIES: usize = 64;
 
 /// A FIFO queue with access by index. All chunks except the first and the last are full.
 #[derive(Clone, Debug)]
 pub struct ChunkedQueue<T> {
-    pieces: VecDeque<VecDeque<T>>,
+    chunks: VecDeque<VecDeque<T>>,
 }
 
 impl<T> Default for ChunkedQueue<T> {
     fn default() -> Self {
-        ChunkedQueue { pieces: VecDeque::new() }
+        ChunkedQueue { chunks: VecDeque::new() }
     }
 }
 
 impl<T> ChunkedQueue<T> {
     /// How many entries there are.
     pub fn len(&self) -> usize {
-        let between = self.pieces.len().saturating_sub(2) * PIECE;
-        let first = self.pieces.front().map_or(0, VecDeque::len);
-        let last = if self.pieces.len() > 1 { self.pieces.back().map_or(0, VecDeque::len) } else { 0 };
+        let between = self.chunks.len().saturating_sub(2) * CHUNK_ENTRIES;
+        let first = self.chunks.front().map_or(0, VecDeque::len);
+        let last = if self.chunks.len() > 1 { self.chunks.back().map_or(0, VecDeque::len) } else { 0 };
         first + between + last
     }
 
     /// Appends an entry.
     pub fn push_back(&mut self, entry: T) {
-        match self.pieces.back_mut() {
-            Some(last) if last.len() < PIECE => last.push_back(entry),
+        match self.chunks.back_mut() {
+            Some(last) if last.len() < CHUNK_ENTRIES => last.push_back(entry),
             _ => {
                 // Most queues are short, so the first chunk grows on demand.
-                let room = if self.pieces.is_empty() { 0 } else { PIECE };
-                let mut piece = VecDeque::with_capacity(room);
-                piece.push_back(entry);
-                self.pieces.push_back(piece);
+                let room = if self.chunks.is_empty() { 0 } else { CHUNK_ENTRIES };
+                let mut chunk = VecDeque::with_capacity(room);
+                chunk.push_back(entry);
+                self.chunks.push_back(chunk);
             }
         }
     }
 
     /// Takes the oldest entry.
     pub fn pop_front(&mut self) -> Option<T> {
-        let first = self.pieces.front_mut()?;
+        let first = self.chunks.front_mut()?;
         let entry = first.pop_front();
         // Keep the last remaining chunk, so that a short, busy queue does not allocate.
-        if first.is_empty() && self.pieces.len() > 1 {
-            self.pieces.pop_front();
+        if first.is_empty() && self.chunks.len() > 1 {
+            self.chunks.pop_front();
         }
         entry
     }
 
     /// Returns the entry at index `at`. The oldest entry has index 0.
     pub fn get(&self, at: usize) -> Option<&T> {
-        let (piece, at) = self.place(at);
-        self.pieces.get(piece)?.get(at)
+        let (chunk, at) = self.place(at);
+        self.chunks.get(chunk)?.get(at)
     }
 
     /// Returns a mutable reference to the entry at index `at`.
     pub fn get_mut(&mut self, at: usize) -> Option<&mut T> {
-        let (piece, at) = self.place(at);
-        self.pieces.get_mut(piece)?.get_mut(at)
+        let (chunk, at) = self.place(at);
+        self.chunks.get_mut(chunk)?.get_mut(at)
     }
 
     /// Iterates over the entries, starting at index `at`.
     pub fn iter_from(&self, at: usize) -> impl Iterator<Item = &T> {
-        let (piece, at) = self.place(at);
-        let part = self.pieces.get(piece).into_iter().flat_map(move |piece| piece.iter().skip(at));
-        part.chain(self.pieces.iter().skip(piece.saturating_add(1)).flatten())
+        let (chunk, at) = self.place(at);
+        let part = self.chunks.get(chunk).into_iter().flat_map(move |chunk| chunk.iter().skip(at));
+        part.chain(self.chunks.iter().skip(chunk.saturating_add(1)).flatten())
     }
 
     /// Takes all entries out.
     pub fn take(&mut self) -> impl Iterator<Item = T> + use<T> {
-        std::mem::take(&mut self.pieces).into_iter().flatten()
+        std::mem::take(&mut self.chunks).into_iter().flatten()
     }
 
     /// Converts an index to a chunk number and an offset within the chunk.
     fn place(&self, at: usize) -> (usize, usize) {
-        let first = self.pieces.front().map_or(0, VecDeque::len);
+        let first = self.chunks.front().map_or(0, VecDeque::len);
         match at.checked_sub(first) {
             None => (0, at),
-            Some(behind) => (1 + behind / PIECE, behind % PIECE),
+            Some(behind) => (1 + behind / CHUNK_ENTRIES, behind % CHUNK_ENTRIES),
         }
     }
 }
@@ -142,8 +142,8 @@ mod tests {
     fn what_is_empty_is_given_back() {
         let mut backlog = ChunkedQueue::default();
         (0..10_000).for_each(|entry| backlog.push_back(entry));
-        assert_eq!(backlog.pieces.len(), 10_000 / PIECE + 1);
+        assert_eq!(backlog.chunks.len(), 10_000 / CHUNK_ENTRIES + 1);
         (0..10_000).for_each(|entry| assert_eq!(backlog.pop_front(), Some(entry)));
-        assert_eq!(backlog.pieces.len(), 1);
+        assert_eq!(backlog.chunks.len(), 1);
     }
 }

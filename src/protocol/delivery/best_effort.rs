@@ -1,27 +1,28 @@
 //! Best-effort broadcast: sends to every connected peer, which delivers on receipt.
 //!
-//! Guarantee: if the sender stays up, every peer that stays up and connected delivers each message once,
-//! in the sender's order. This needs no failure assumption. There is no repair: if the sender fails during
-//! a broadcast, some peers miss the message. The links provide the order. A watermark per incarnation also
-//! drops repeated and late batches. Source: Cachin, Guerraoui, Rodrigues, Algorithm 3.1 (basic broadcast).
+//! Guarantee: if the sender stays up, every peer that stays up and connected delivers each message once, in the
+//! sender's order. This needs no failure assumption. There is no repair: if the sender fails during a broadcast, some
+//! peers miss the message. The links provide the order. A watermark per incarnation also drops repeated and late
+//! batches. Source: Cachin, Guerraoui, Rodrigues, Algorithm 3.1 (basic broadcast).
 //!
-//! A batch is *in flight* until the links to all its receivers have acknowledged it. Each link acknowledges bytes in order.
-//! So a queue per peer is enough, with the byte count at which each batch is complete. Batches stop waiting for a peer that
-//! has ended. Acknowledgements from a peer that requests a pause count only after the peer resumes. This blocks only the senders.
-//! A node is its own peer in this, so its slow consumer also blocks a sender that has no other receiver.
+//! A batch is *in flight* until the links to all its receivers have acknowledged it. Each link acknowledges bytes in
+//! order. So a queue per peer is enough, with the byte count at which each batch is complete. Batches stop waiting for
+//! a peer that has ended. Acknowledgements from a peer that requests a pause count only after the peer resumes. This
+//! blocks only the senders. A node counts as its own peer, so its slow consumer also blocks a sender that has no other
+//! receiver.
 //!
-//! The count proves an arrival only if it has each byte on the link. So every message names the incarnation of its receiver.
+//! The byte count proves an arrival only if it includes every byte that this component has put on the link. So every
+//! message is addressed to one incarnation, never to [`To::All`], and is counted here.
 
-use super::late_voters::LateVoters;
-use super::message::Message;
+use super::message::{Message, StoredBatch};
 use super::progress::DeliveryProgress;
-use super::stored_batch::StoredBatch;
 use crate::base::id::{Incarnation, Kind, NodeId};
 use crate::component::{Context, FailureReason, Lane, NetComponent, RequestNumber, Target, To};
 use crate::protocol::ordering::dependencies::Dependencies;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Marks a batch for one node. Best effort has no causes, so their place carries the mark.
+/// Marks a batch as addressed to one node. Best effort has no causal dependencies, so a dummy dependency serves as the
+/// mark.
 fn marked_private(held: StoredBatch) -> StoredBatch {
     held.after(&Dependencies::of([(Incarnation::new(NodeId(0), 0), 1)]))
 }
@@ -56,6 +57,7 @@ struct InFlight {
     /// The bytes on the control lane. They can overtake a batch, and an acknowledgement does not name its lane.
     sent_urgently: u64,
     acked: u64,
+    /// For each batch in flight: the value of `sent` after the batch, and the batch's number.
     queue: VecDeque<(u64, u64)>,
     /// Whether the peer has asked this node to pause.
     paused: bool,
@@ -85,15 +87,19 @@ impl BestEffort {
     }
 
     /// Sends a voter the batches from before its first connection.
-    pub(super) fn greet<C: NetComponent<Message = Message>>(&mut self, voter: Incarnation, cx: &mut Context<'_, C>) {
+    pub(super) fn send_missed<C: NetComponent<Message = Message>>(
+        &mut self,
+        voter: Incarnation,
+        cx: &mut Context<'_, C>,
+    ) {
         for (seq, held) in self.late.meet(voter.node) {
             let bytes = cx.send_with(To::Incarnation(voter), Lane::Data, &Message::Data(held.head(seq)), held.body());
-            self.passed(voter, bytes);
+            self.count_sent(voter, bytes);
         }
     }
 
     /// Sends an observer's message to its sync source.
-    pub(super) fn tell<C: NetComponent<Message = Message>>(
+    pub(super) fn send_to_source<C: NetComponent<Message = Message>>(
         &mut self,
         source: Incarnation,
         message: &Message,
@@ -101,11 +107,11 @@ impl BestEffort {
     ) {
         // A steady flow of urgent bytes would keep the last batch from ever counting as acknowledged.
         let lane = if self.incarnations.contains_key(&source) { Lane::Data } else { Lane::Control };
-        self.passed(source, cx.send(To::Incarnation(source), lane, message));
+        self.count_sent(source, cx.send(To::Incarnation(source), lane, message));
     }
 
     /// Counts bytes that were sent to a peer on the data lane, outside of a tracked batch.
-    pub(super) fn passed(&mut self, incarnation: Incarnation, bytes: u64) {
+    pub(super) fn count_sent(&mut self, incarnation: Incarnation, bytes: u64) {
         if let Some(link) = self.incarnations.get_mut(&incarnation) {
             link.sent += bytes;
         }
@@ -128,7 +134,7 @@ impl BestEffort {
             }
         }
         if sent.waiting == 0 {
-            through(&sent, receipts);
+            all_acknowledged(&sent, receipts);
         } else {
             self.batches.insert(seq, sent);
         }
@@ -169,7 +175,7 @@ impl BestEffort {
         self.seen.get(&from).is_some_and(|seen| seq <= *seen)
     }
 
-    /// Returns whether a batch that has arrived must be delivered. A planted bug `takes_repeats`.
+    /// Returns whether a batch that has arrived is new, and so must be delivered. `takes_repeats` is a planted bug.
     pub(super) fn admit(&mut self, from: Incarnation, seq: u64, takes_repeats: bool) -> bool {
         let seen = self.seen.entry(from).or_insert(0);
         let is_new = seq > *seen || takes_repeats;
@@ -179,7 +185,7 @@ impl BestEffort {
         is_new
     }
 
-    /// A planted bug: the new incarnation's batches are taken for the old one's.
+    /// Planted bug: treats the batches of the new incarnation as those of the old one.
     pub(super) fn mistake_for(&mut self, before: Incarnation, incarnation: Incarnation) {
         if let Some(seen) = self.seen.remove(&before) {
             self.seen.insert(incarnation, seen);
@@ -228,7 +234,7 @@ impl BestEffort {
         }
     }
 
-    /// This node's own consumer has caught up.
+    /// Lets all peers resume, because this node's own consumer has caught up.
     pub(super) fn resume<C: NetComponent<Message = Message>>(
         &mut self,
         receipts: &mut DeliveryProgress,
@@ -292,8 +298,9 @@ impl BestEffort {
 
     fn settle(&mut self, incarnation: Incarnation, hold: bool, receipts: &mut DeliveryProgress) {
         while let Some(link) = self.incarnations.get_mut(&incarnation) {
-            let through = link.queue.front().is_some_and(|(after, _)| after + link.sent_urgently <= link.acked);
-            if hold || link.paused || !through {
+            let all_acknowledged =
+                link.queue.front().is_some_and(|(after, _)| after + link.sent_urgently <= link.acked);
+            if hold || link.paused || !all_acknowledged {
                 return;
             }
             if let Some((_, seq)) = link.queue.pop_front() {
@@ -313,17 +320,54 @@ impl BestEffort {
                 let key = (sent.channel, sent.target);
                 receipts.failed(key, sent.first, sent.messages, sent.bytes, FailureReason::Ended);
             } else {
-                through(&sent, receipts);
+                all_acknowledged(&sent, receipts);
             }
         }
     }
 }
 
-fn through(sent: &InFlightBatch, receipts: &mut DeliveryProgress) {
+/// Reports a batch that all its receivers have acknowledged.
+fn all_acknowledged(sent: &InFlightBatch, receipts: &mut DeliveryProgress) {
     if sent.target != Target::All {
         receipts.delivered(sent.channel, sent.target, sent.messages);
     }
     receipts.stable(sent.channel, sent.target, sent.messages, sent.bytes);
+}
+
+/// Keeps the first best-effort broadcasts for the configured voters that have never connected. The default waits for
+/// nobody.
+///
+/// The links could queue them, as they do for the other deliveries. But a receipt of best effort counts the bytes on
+/// each link, and a component does not learn which links have taken a message to [`To::All`].
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct LateVoters {
+    missing: usize,
+    met: BTreeSet<NodeId>,
+    batches: Vec<(u64, StoredBatch)>,
+    room_bytes: u64,
+}
+
+impl LateVoters {
+    /// Keeps batches up to `room_bytes`, and one more, until `missing` voters are met.
+    pub(super) fn new(missing: usize, room_bytes: u64) -> Self {
+        LateVoters { missing, room_bytes, ..LateVoters::default() }
+    }
+
+    pub(super) fn keep(&mut self, seq: u64, held: &StoredBatch) {
+        if self.missing > 0 && self.room_bytes > 0 {
+            self.room_bytes = self.room_bytes.saturating_sub(held.cost());
+            self.batches.push((seq, held.clone()));
+        }
+    }
+
+    /// Returns the batches for a voter that has connected. Only its first incarnation gets any.
+    pub(super) fn meet(&mut self, voter: NodeId) -> Vec<(u64, StoredBatch)> {
+        if self.missing == 0 || !self.met.insert(voter) {
+            return Vec::new();
+        }
+        self.missing -= 1;
+        if self.missing == 0 { std::mem::take(self).batches } else { self.batches.clone() }
+    }
 }
 
 #[cfg(test)]

@@ -74,7 +74,8 @@ impl Config {
 
     /// Returns the unstable bytes from which a peer without progress is reported.
     pub(super) fn stalled_bytes(&self) -> u64 {
-        // A sender waits as soon as its next message does not fit, so it may never fill more than half of its window.
+        // A sender waits as soon as its next message does not fit into the window. With large messages, it may never
+        // fill more than half of the window, so a higher limit would never be reached.
         let is_for_one_sender = self.unstable_bytes_max <= self.window_bytes;
         if is_for_one_sender { self.unstable_bytes_max.min(self.window_bytes / 2) } else { self.unstable_bytes_max }
     }
@@ -103,14 +104,13 @@ pub enum Mutant {
     DeliverOnArrival,
     /// Best effort does not deliver to itself.
     SkipSelf,
-    /// Best effort's loop over the voters stops at the first that is not
-    /// linked, or suspected.
+    /// Best effort stops sending at the first voter that is disconnected or suspected.
     StopAtFirstError,
     /// A node switches to a new voter set without the state of the old voters.
     MoveAtOnce,
     /// Acknowledgements from nodes with a newer voter set count for the older voter set.
     CountAcrossLists,
-    /// Causal order compares one number, how many were delivered of whomever.
+    /// Causal order compares the total number of delivered batches, instead of a count for each origin.
     LamportForVectors,
     /// An observer takes a sync source's end of an origin for its own, although it has received more.
     TrustFeedEnd,

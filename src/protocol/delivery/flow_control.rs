@@ -5,7 +5,7 @@
 //! windows then fill up and their users wait. Meanwhile, an empty acknowledgement shows each step of the consumer.
 //!
 //! The bytes of unstable batches are counted too. If they exceed a limit and a lagging peer makes no
-//! progress for too long, this node [reports it](super::pressure). A majority may then exclude that peer.
+//! progress for too long, this node [reports it](super::broadcast::backpressure). A majority may then exclude that peer.
 
 use crate::base::id::Kind;
 use std::collections::BTreeMap;

@@ -1,7 +1,6 @@
 //! The body of the fuzz targets in `tests/lab/fuzz` for the messages of delivery components.
 
-use super::message::{BatchHeader, Message};
-use super::stored_batch::StoredBatch;
+use super::message::{BatchHeader, Message, StoredBatch};
 use crate::base::codec::fuzzing::stays_itself;
 use crate::base::codec::{Batch, take_head};
 use crate::base::id::Incarnation;
@@ -13,7 +12,7 @@ pub fn messages(input: &[u8]) {
 }
 
 /// Checks how `arrived` parses batches.
-pub(super) fn messages_by(input: &[u8], arrived: impl Fn(&BatchHeader, Bytes) -> Option<StoredBatch>) {
+fn messages_by(input: &[u8], arrived: impl Fn(&BatchHeader, Bytes) -> Option<StoredBatch>) {
     stays_itself::<Message>(input);
     if let Some((Message::Data(head) | Message::Relay { head, .. } | Message::Feed { head, .. }, at)) = take_head(input)
         && let Some(held) = arrived(&head, Bytes::copy_from_slice(&input[at..]))

@@ -1,12 +1,20 @@
-//! Proves that no voter has a batch.
+//! Rounds of questions to all voters, which prove that no voter has a batch or still needs an origin.
 //!
 //! Silence proves nothing: a peer may have the batch, and its report may be late. So this node asks the voters for their
 //! state, in a numbered round. A batch counts as lost only after all asked voters have answered without that batch.
 
-use crate::base::id::Incarnation;
+use crate::base::id::{Incarnation, NodeId};
+use crate::protocol::ordering::causal::FLOOR;
+use crate::protocol::ordering::dependencies::Dependencies;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+/// Origins of one node that are named only because a voter is away. Each adds about 6 bytes to a batch.
+/// Unit tests get a limit that they reach quickly.
+pub(super) const UNPROVEN_MAX: usize = if cfg!(test) { 16 } else { 256 };
 
 /// The version of this node's voter set, and the connected voters with the versions of theirs.
-pub(super) type Audience = (u64, Vec<(Incarnation, u64)>);
+pub(super) type AskedVoters = (u64, Vec<(Incarnation, u64)>);
 
 /// The next batch of an origin, which this node lacks and a peer has released.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
@@ -20,23 +28,23 @@ pub(super) struct Hole {
 pub(super) struct Inquiry<T> {
     round: u32,
     about: Vec<T>,
-    asked: Audience,
+    asked: AskedVoters,
     is_overdue: bool,
 }
 
 impl<T: PartialEq> Default for Inquiry<T> {
     fn default() -> Self {
-        Inquiry::new(0, Vec::new(), Audience::default())
+        Inquiry::new(0, Vec::new(), AskedVoters::default())
     }
 }
 
 impl<T: PartialEq> Inquiry<T> {
-    pub(super) fn new(round: u32, about: Vec<T>, asked: Audience) -> Self {
+    pub(super) fn new(round: u32, about: Vec<T>, asked: AskedVoters) -> Self {
         Inquiry { round, about, asked, is_overdue: false }
     }
 
     /// Records that the same question has gone to other voters.
-    pub(super) fn repeat(&mut self, round: u32, asked: Audience) {
+    pub(super) fn repeat(&mut self, round: u32, asked: AskedVoters) {
         (self.round, self.asked) = (round, asked);
     }
 
@@ -55,7 +63,102 @@ impl<T: PartialEq> Inquiry<T> {
 
     /// Returns the round in which the same voters were asked about all that is `missing`. Voters drop questions and
     /// answers around a switch of sets, so each switch needs a new round.
-    pub(super) fn round_for(&self, missing: &[T], audience: &Audience) -> Option<u32> {
-        (self.asked == *audience && self.is_about(missing)).then_some(self.round)
+    pub(super) fn round_for(&self, missing: &[T], asked_voters: &AskedVoters) -> Option<u32> {
+        (self.asked == *asked_voters && self.is_about(missing)).then_some(self.round)
     }
+}
+
+/// Causal order: the retired origins that broadcasts must still name.
+///
+/// An origin retires when all voters *store* its batches, and a vector names only the last retired origins of each node.
+/// But a voter may still hold such a batch back, or pass it to a restarted voter. Either could then deliver a later one
+/// first. So this node goes on naming an older origin, until no voter lists it in its answer to a numbered round.
+///
+/// That takes *every* voter. One that seems to have ended may run again behind a partition, and keep the batches there.
+/// A voter can stay away for months, so the oldest names then give way to one [floor](FLOOR) for each node.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct OldCauses {
+    counts: BTreeMap<Incarnation, u64>,
+    floors: BTreeMap<NodeId, Incarnation>,
+    question: Option<(u32, AskedVoters)>,
+    /// The origins that were retired here before the question, and that no voter has listed since.
+    unlisted: BTreeSet<Incarnation>,
+    /// The same for floors: no voter has listed an origin up to these.
+    unlisted_floors: BTreeSet<Incarnation>,
+}
+
+impl OldCauses {
+    pub(super) fn len(&self) -> usize {
+        self.counts.len() + self.floors.len()
+    }
+
+    pub(super) fn keep(&mut self, origin: Incarnation, count: u64) {
+        let kept = self.counts.entry(origin).or_default();
+        *kept = count.max(*kept);
+        self.unlisted.remove(&origin);
+    }
+
+    pub(super) fn keep_floor(&mut self, floor: Incarnation) {
+        let kept = self.floors.entry(floor.node).or_insert(floor);
+        *kept = floor.max(*kept);
+    }
+
+    pub(super) fn added_to(&self, vector: Dependencies) -> Dependencies {
+        if self.len() == 0 {
+            return vector;
+        }
+        let mut entries =
+            Vec::from_iter(self.counts.iter().map(|(origin, count)| (*origin, *count)).chain(vector.iter()));
+        for floor in self.floors.values() {
+            // A vector has one entry for each incarnation, and a named origin needs no floor.
+            let mut below = (0..=floor.number.0).rev().map(|number| Incarnation::new(floor.node, number));
+            let free = below.find(|it| entries.iter().all(|(named, _)| named != it));
+            entries.extend(free.map(|free| (free, FLOOR)));
+        }
+        Dependencies::of(entries)
+    }
+
+    /// Returns the open round, if it has gone to these voters.
+    pub(super) fn round(&self, asked_voters: &AskedVoters) -> Option<u32> {
+        self.question.as_ref().filter(|(_, asked)| asked == asked_voters).map(|(round, _)| *round)
+    }
+
+    pub(super) fn asked(&mut self, round: u32, asked_voters: AskedVoters) {
+        self.question = Some((round, asked_voters));
+        self.unlisted.extend(self.counts.keys());
+        self.unlisted_floors = self.floors.values().copied().collect();
+    }
+
+    /// A voter has not retired `origin` yet.
+    pub(super) fn listed(&mut self, origin: Incarnation) {
+        self.unlisted.remove(&origin);
+        self.unlisted_floors.retain(|floor| floor.node != origin.node || *floor < origin);
+    }
+
+    pub(super) fn all_answered(&mut self) {
+        self.question = None;
+        self.counts.retain(|origin, _| !self.unlisted.remove(origin));
+        self.floors.retain(|_, floor| !self.unlisted_floors.remove(floor));
+    }
+
+    /// All running voters have answered, but another one is away.
+    pub(super) fn most_answered(&mut self) {
+        for node in BTreeSet::from_iter(self.counts.keys().map(|origin| origin.node)) {
+            let named = self.counts.range(incarnations_of(node)).rev().map(|(origin, _)| *origin);
+            let surplus = Vec::from_iter(named.skip(UNPROVEN_MAX));
+            // A floor turns late batches into gaps, so it must not cover an origin that a voter still lists.
+            for origin in surplus.into_iter().rev() {
+                if !self.unlisted.remove(&origin) {
+                    self.question = None;
+                    break;
+                }
+                self.counts.remove(&origin);
+                self.keep_floor(origin);
+            }
+        }
+    }
+}
+
+fn incarnations_of(node: NodeId) -> RangeInclusive<Incarnation> {
+    Incarnation::new(node, 0)..=Incarnation::new(node, u64::MAX)
 }

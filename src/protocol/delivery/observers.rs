@@ -13,8 +13,7 @@
 
 use super::GapReason;
 use super::best_effort::BestEffort;
-use super::message::Message;
-use super::stored_batch::StoredBatch;
+use super::message::{Message, StoredBatch};
 use crate::base::id::Incarnation;
 use crate::component::{Context, Lane, NetComponent, PeerRole, To};
 use std::collections::btree_map::Entry;
@@ -148,7 +147,7 @@ impl ObserverStreams {
                         cx.send_with(To::Incarnation(*observer), Lane::Data, &message, held.body())
                     }
                 };
-                links.passed(*observer, bytes);
+                links.count_sent(*observer, bytes);
             }
         }
     }
@@ -249,7 +248,7 @@ impl ObserverState {
     ) {
         for (source, stream) in self.streams.iter_mut().filter(|(_, stream)| stream.handled > stream.told) {
             stream.told = stream.handled;
-            links.tell(*source, &Message::FeedAck { bytes: stream.handled }, cx);
+            links.send_to_source(*source, &Message::FeedAck { bytes: stream.handled }, cx);
         }
     }
 
@@ -262,7 +261,7 @@ impl ObserverState {
         self.sync_source = Some(voter);
         if let Entry::Vacant(stream) = self.streams.entry(voter) {
             stream.insert(StreamBytes::default());
-            links.tell(voter, &Message::Listen, cx);
+            links.send_to_source(voter, &Message::Listen, cx);
         }
     }
 

@@ -9,8 +9,7 @@
 //! ```
 
 use super::super::chunked_queue::ChunkedQueue;
-use super::message::StoredRange;
-use super::stored_batch::StoredBatch;
+use super::message::{StoredBatch, StoredRange};
 use crate::base::id::Incarnation;
 use crate::protocol::ordering::fifo::{Fifo, FifoOutcome};
 
@@ -23,7 +22,8 @@ pub(super) struct BatchPull {
     pub(super) whom: Incarnation,
     /// For how many further repair rounds without progress the answer may just be slow.
     pub(super) patience: u8,
-    /// Set if the pull asks for nothing, and only shows whether the origin's link still carries batches.
+    /// Set for an empty pull. The answer to it shows whether missing batches were lost, or were only slow on the
+    /// origin's link.
     pub(super) marker: Option<PullMarker>,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct OriginEnd {
     pub(super) reopened: bool,
 }
 
-/// The batches that a node acknowledges and reports, and that all others must then deliver.
+/// Which batches a node *vouches for*: it acknowledges and reports them, and all other voters must then deliver them.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Vouches {
     /// All stored batches.

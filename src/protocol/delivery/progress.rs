@@ -19,7 +19,8 @@ struct DeliveryCounts {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct DeliveryProgress {
     counts: BTreeMap<(Kind, Target), DeliveryCounts>,
-    /// Counts whose failed range was replaced before the next report. Without them, that range would pass as stable.
+    /// Counts whose failed range was replaced by a later one before the next report. They are reported first; otherwise
+    /// the requester would take the earlier range for stable.
     replaced: Vec<((Kind, Target), DeliveryCounts)>,
     dirty: bool,
 }

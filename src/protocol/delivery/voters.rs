@@ -1,6 +1,6 @@
 //! The voters and their current incarnations.
 //!
-//! The configuration or a replicated log ([`super::voter_changes`]) defines the voters. Their incarnations
+//! The configuration or a replicated log ([`super::broadcast::voter_changes`]) defines the voters. Their incarnations
 //! are known from links and announcements. A vote belongs to a *node*, but an acknowledgement belongs to an
 //! *incarnation*. As soon as a newer incarnation is known, the earlier acknowledgements stop counting.
 //!
@@ -8,12 +8,12 @@
 //! voters. But no majority counts a learner. And until a learner has announced its entry, stability waits for it only
 //! as for an absent voter: it may need long to copy the log, and no majority would exclude it.
 
-use super::inquiry::Audience;
+use super::inquiry::AskedVoters;
 use super::message::{StoredRange, VoterSetRef};
-use super::voter_changes::PreviousVoters;
 use crate::base::id::{Incarnation, IncarnationNumber, NodeId};
 use crate::component::NotCompared;
 use crate::protocol::membership::MemberSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// The version of the configured voter set, which never changes.
@@ -56,7 +56,9 @@ pub(super) struct VoterState {
     /// Counts acknowledgements, to detect a stalled voter. Models ignore the counter,
     /// because they never store enough bytes to start that check.
     pub(super) progress: NotCompared<u64>,
+    /// The value of `progress` at the last check for stalled voters.
     pub(super) progress_seen: NotCompared<u64>,
+    /// Whether this node has reported the voter to the membership as stalled.
     pub(super) accused: bool,
 }
 
@@ -76,7 +78,7 @@ pub(super) struct FormerEntry {
     pub(super) until: u64,
 }
 
-/// A voter's `State`.
+/// The last `State` message of a voter.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct VoterReport {
     /// The version of the voter set that the sender used.
@@ -99,7 +101,8 @@ impl VoterReport {
     }
 }
 
-/// Returns the ranges with batches that their holder has promised to store. It promises nothing until it has `joined`.
+/// Keeps the non-empty ranges that their holder has promised to store. `joined` is the holder's
+/// [`VoterReport::joined`]: a voter that has not joined promises nothing.
 pub(super) fn promised(mut ranges: Vec<StoredRange>, joined: u64) -> Vec<StoredRange> {
     ranges.retain(|range| joined > 0 && range.have > range.base);
     ranges
@@ -118,7 +121,7 @@ pub(super) struct VoterTable {
     pub(super) version: u64,
     /// The current voter set, if it comes from a log.
     pub(super) list: Option<MemberSet>,
-    /// The planted bug: also what is acknowledged under later lists.
+    /// Planted bug: acknowledgements from voters with a newer voter set count, too.
     #[cfg(feature = "lab")]
     pub(super) counts_all: bool,
     /// The previous voters, while this node switches sets.
@@ -171,7 +174,8 @@ impl VoterTable {
         })
     }
 
-    /// Returns whether `node` votes. Without a log, every node is assumed to be a configured voter.
+    /// Returns whether `node` is in the voter set, as a voter or a learner. Without a log, every node is assumed to be
+    /// a configured voter.
     pub(super) fn votes(&self, node: NodeId) -> bool {
         self.list.as_ref().map_or(self.version == CONFIGURED, |list| list.seat(node).is_some())
     }
@@ -228,7 +232,8 @@ impl VoterTable {
     /// Returns whether stability still waits for voters that have never connected.
     pub(super) fn awaits_absent(&self) -> bool {
         let lacks_learner = || self.listed().any(|(_, voter)| voter.learns && !voter.met);
-        // A node that has started behind a partition is itself the absent one. The others still need its batches.
+        // A node that has never seen a majority has probably started behind a partition. The other voters still need
+        // its batches, so it keeps waiting for them.
         let is_cut_off = self.list.is_some() && self.seen() < self.majority();
         is_cut_off || !self.absent_given_up && (self.seen() < self.configured || lacks_learner())
     }
@@ -249,14 +254,15 @@ impl VoterTable {
         })
     }
 
-    pub(super) fn audience(&self) -> Audience {
+    /// Returns the voters that a question would reach now.
+    pub(super) fn asked_voters(&self) -> AskedVoters {
         // A voter that has not sent its state may have had no set yet, and drops questions then.
         let list = |voter: &VoterState| voter.report.as_ref().map_or(0, |_| voter.under.list);
         (self.version, self.linked().map(|(slot, voter)| (voter, list(&self.slots[slot]))).collect())
     }
 
     /// Returns whether each voter has sent its state for `round`, under the current voter set.
-    pub(super) fn have_answered(&self, round: u32) -> bool {
+    pub(super) fn have_all_answered(&self, round: u32) -> bool {
         let is_fresh = |report: &VoterReport| report.round >= round && report.list == self.version;
         !self.awaits_absent() && self.awaited().all(|(_, voter)| voter.report.as_ref().is_some_and(is_fresh))
     }
@@ -323,6 +329,60 @@ fn least(voters: &VoterTable, origin: Incarnation, acked: &[u64], counts: impl F
     }
     let incarnations = voters.awaited().filter(|(_, voter)| counts(voter));
     incarnations.map(|(slot, voter)| held(voter, slot, origin, acked)).min().unwrap_or(u64::MAX)
+}
+
+/// Voter sets from the log that are not installed yet, and this node's voter entry.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct PendingVoterSets {
+    pub(super) pending: VecDeque<MemberSet>,
+    /// The version of the set that added this node.
+    pub(super) seat: Option<u64>,
+    /// Whether this node was removed but still provides its stored batches.
+    pub(super) leaving: bool,
+}
+
+/// The voters of the previous voter set.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct PreviousVoters {
+    pub(super) version: u64,
+    pub(super) slots: Vec<usize>,
+    pub(super) voters: usize,
+    /// Whether this node had a vote.
+    pub(super) voted: bool,
+}
+
+/// This incarnation's progress in joining.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct JoinState {
+    /// Whether this node has joined under the current voter set.
+    pub(super) joined: bool,
+    /// Version of the last voter set under which this node joined; 0 for a new incarnation.
+    pub(super) under: u64,
+    /// Whether the cold start timeout for missing reports has expired.
+    pub(super) waited: bool,
+    /// The round of the cold start. `asked` lists the voters that reported "new" before this round.
+    pub(super) round: u32,
+    pub(super) asked: BTreeSet<Incarnation>,
+    /// Whether a majority, including this node, was new at the same moment.
+    /// `together` lists the other new voters, if this node detected the cold start itself.
+    pub(super) cold: bool,
+    pub(super) together: Vec<Incarnation>,
+    /// Whether the last `Joining` event said that this node waits.
+    pub(super) announced: bool,
+}
+
+impl JoinState {
+    /// Returns a new number for a request of the voters' states.
+    pub(super) fn next_round(&mut self) -> u32 {
+        self.round += 1;
+        self.round
+    }
+
+    /// Resets the state for another voter set. A node that keeps no batches counts as new.
+    pub(super) fn reset(&mut self, keeps_batches: bool) {
+        let under = if keeps_batches { self.under } else { 0 };
+        *self = JoinState { under, round: self.round, announced: self.announced, ..JoinState::default() };
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Messages between nodes, and the calls that an election answers.
 
 use super::epoch::Epoch;
-use super::event::LeaderElected;
+use super::leader::LeaderElected;
 use super::rank::Rank;
 use serde::{Deserialize, Serialize};
 

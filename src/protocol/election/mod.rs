@@ -51,38 +51,35 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `epoch` `score` `rank` | plain values |
-//! | `leader` | the present leader, for the program's threads |
-//! | `message` `config` `event` | messages, settings, events |
-//! | `component` | tracks the peers and the leader |
-//! | `bully` | the election algorithm |
-//! | `textbook` | epochs on the local disk |
-//! | `safe` | epochs from the replicated map, and the lease |
+//! | `component` | the election: tracks the peers and the leader, and runs Bully |
+//! | `epoch_file` | textbook mode: the highest epoch, on the local disk |
+//! | `leader_key` | safe mode: the leader's key in the replicated map, and the lease |
+//! | `eligibility` | safe mode: which nodes can lead |
+//! | `leader` | the present leader, as events and for the program's threads |
+//! | `epoch` `score` `rank` | epochs and fences; the load score; the order of candidates |
+//! | `message` `config` | messages and calls; settings |
 
-mod bully;
 mod component;
 mod config;
+mod eligibility;
 mod epoch;
-mod event;
+mod epoch_file;
 mod leader;
+#[cfg(feature = "replicated_log")]
+mod leader_key;
 mod message;
 mod rank;
-#[cfg(feature = "replicated_log")]
-mod safe;
 pub mod score;
-mod standing;
 #[cfg(test)]
 mod tests;
-mod textbook;
 
 pub use component::{Election, NAME, Timer};
 #[cfg(feature = "lab")]
 pub use config::Mutant;
 pub use config::{Config, ElectionMode, RankBy};
 pub use epoch::{Epoch, Fence, StaleEpoch};
-pub use event::{ElectionRank, LeaderElected, LeaderLost};
-pub use leader::LeaderView;
+pub use leader::{ElectionRank, LeaderElected, LeaderLost, LeaderView};
+#[cfg(feature = "replicated_log")]
+pub use leader_key::KEY;
 pub use message::{ActiveTasks, ElectionStatus, Message, ReadElectionStatus};
 pub use rank::Rank;
-#[cfg(feature = "replicated_log")]
-pub use safe::KEY;

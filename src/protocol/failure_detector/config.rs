@@ -1,27 +1,24 @@
 //! Configuration of the failure detector.
 
-use super::estimator::SilenceEstimator;
-use super::fixed::Fixed;
-use super::growing::GrowingTimeout;
-use super::phi::Phi;
+use super::estimator::{Fixed, GrowingTimeout, Phi, SilenceEstimator};
 use std::time::Duration;
 
 /// The algorithm that decides when a silent peer is suspected.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Algorithm {
-    /// A silence longer than `timeout` is a crash: see [`super::fixed`].
+    /// A silence longer than `timeout` counts as a crash. This is accurate only if no correct node or link is slower.
     FixedTimeout {
         /// Longest silence of a correct peer, several periods.
         timeout: Duration,
     },
-    /// The timeout grows with every false suspicion: see [`super::growing`].
+    /// The timeout grows with every false suspicion, so it eventually exceeds any bounded delay.
     GrowingTimeout {
         /// First timeout, a few periods.
         initial: Duration,
         /// Added to a peer's timeout after every false suspicion of that peer.
         step: Duration,
     },
-    /// The silence is judged by the intervals seen so far: see [`super::phi`].
+    /// The silence is compared with the distribution of the peer's earlier heartbeat intervals.
     PhiAccrual {
         /// Value of phi at which a peer is suspected. With normally distributed intervals, 8 means one false
         /// suspicion in 10^8. Higher values detect crashes later but more reliably.

@@ -33,18 +33,18 @@ pub struct HeartbeatTimer;
 /// A tick that is more than this many periods late indicates a pause of this node.
 const LATE_PERIODS: u32 = 3;
 
-/// A voter of a crowd reports a peer that is silent for more than this many periods.
+/// In a large cluster, a voter reports a peer that is silent for more than this many periods.
 const MISSED_PERIODS: u32 = 3;
 
 /// Maximum number of remembered nodes whose incarnation ended while suspected. Their next incarnation is announced
 /// as not suspected. On overflow the lowest id is forgotten.
-const FALLEN_MAX: usize = 1024;
+const ENDED_SUSPECTS_MAX: usize = 1024;
 
 /// The failure detector of a node: see [`super`].
 pub struct Detector {
     config: Config,
     watched: BTreeMap<Incarnation, MonitoredPeer>,
-    fallen: BTreeSet<NodeId>,
+    ended_suspects: BTreeSet<NodeId>,
     voters: usize,
     voters_seen: BTreeSet<NodeId>,
     me: Option<NodeId>,
@@ -80,7 +80,7 @@ impl Detector {
         Detector {
             config,
             watched: BTreeMap::new(),
-            fallen: BTreeSet::new(),
+            ended_suspects: BTreeSet::new(),
             voters: 0,
             voters_seen: BTreeSet::new(),
             me: None,
@@ -136,7 +136,7 @@ impl Detector {
             mistakes: 0,
         };
         self.watched.insert(incarnation, watched);
-        if self.fallen.remove(&incarnation.node) {
+        if self.ended_suspects.remove(&incarnation.node) {
             log::info!(target: "nodewright::failure_detector", "{name} is back as {incarnation}");
             cx.publish(Suspicion { incarnation, name: name.clone(), suspected: false });
         }
@@ -146,10 +146,10 @@ impl Detector {
         if let Some(watched) = self.watched.remove(&incarnation)
             && watched.suspected.is_some()
         {
-            if self.fallen.len() == FALLEN_MAX {
-                self.fallen.pop_first();
+            if self.ended_suspects.len() == ENDED_SUSPECTS_MAX {
+                self.ended_suspects.pop_first();
             }
-            self.fallen.insert(incarnation.node);
+            self.ended_suspects.insert(incarnation.node);
         }
     }
 
@@ -173,7 +173,7 @@ impl Detector {
         }
     }
 
-    /// Lists the peers that this node misses, if it is a voter of a crowd.
+    /// Lists the peers whose heartbeats are overdue, if this node is a voter of a large cluster.
     fn missed(&self, cx: &Context<'_, Self>) -> Vec<NodeId> {
         if !self.crowd.voters().contains(&cx.me().node) {
             return Vec::new();
@@ -188,7 +188,7 @@ impl Detector {
     fn tick(&mut self, cx: &mut Context<'_, Self>) {
         let now = cx.now();
         let accurate = self.config.accurate();
-        // A user who has chosen other times relies on them.
+        // Only the default configuration may slow down. A user who has chosen other times relies on them.
         let may_be_slow = self.config == Config::default() && self.crowd.is_bystander(cx.me().node);
         let mut note = Note { offers: false, missed: self.missed(cx) };
         for peer in cx.members().iter() {

@@ -2,8 +2,8 @@
 //!
 //! Every member sends heartbeats to all connected members. The
 //! [`Detector`] of each node turns silence into [`Suspicion`] by one of three
-//! algorithms: a fixed timeout ([`fixed`]), a growing one ([`growing`]), phi
-//! accrual ([`phi`], the default). In a large cluster, the default lets members without a vote beat slowly (`pace`).
+//! algorithms (`estimator`): a fixed timeout, a growing one, or phi accrual, the default. With the default, members of a
+//! large cluster that have no vote send each other fewer heartbeats (`pace`).
 //!
 //! - *Completeness*: a crashed member is eventually suspected by every correct
 //!   member that was connected to it, under any timing.
@@ -19,10 +19,7 @@
 mod config;
 mod detector;
 mod estimator;
-pub mod fixed;
-pub mod growing;
 mod pace;
-pub mod phi;
 #[cfg(test)]
 mod tests;
 

@@ -1,8 +1,11 @@
-//! The pace of heartbeats between two nodes. In a [crowd](crate::component::Crowd), two members without a vote agree on
-//! a slow pace, while the voters watch both at the full one.
+//! The rate of heartbeats between two nodes.
 //!
-//! A slow pair never suspects. Any doubt restores the full pace, and the estimator then judges as usual. So a report of
-//! a voter can cause heartbeats, but no suspicion.
+//! In a [large cluster](crate::component::Crowd), heartbeats between all pairs would be most of the idle traffic. So
+//! two members without a vote agree on a slow rate, while the voters watch both at the full rate.
+//!
+//! At the slow rate, a node never suspects its peer. If a slow heartbeat is late, or a voter reports the peer as
+//! silent, the node returns to the full rate, and the estimator then judges as usual. So a voter's report can cause
+//! more heartbeats, but no suspicion.
 
 use crate::base::id::NodeId;
 use crate::base::time::Time;
@@ -10,19 +13,20 @@ use crate::component::SLOW_HEARTBEAT;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A change of the pace is repeated for this time, because heartbeats can be lost. A slow heartbeat may be so late.
+/// For this time, a node repeats a change of the rate, because heartbeats can be lost. A slow heartbeat may also be
+/// this late.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// The body of a heartbeat, unless it is the default. Earlier releases ignore the body, and so keep the full pace.
 #[derive(Serialize, Deserialize, Default, PartialEq)]
 pub(super) struct Note {
-    /// The sender is content with slow heartbeats from the receiver.
+    /// The sender offers the slow rate. It applies once both sides offer it.
     pub(super) offers: bool,
     /// The sender is a voter, and misses the heartbeats of these nodes.
     pub(super) missed: Vec<NodeId>,
 }
 
-/// See the module.
+/// The rate of the heartbeats that this node exchanges with one peer.
 #[derive(Default)]
 pub(super) struct Pace {
     offers: bool,
@@ -57,7 +61,8 @@ impl Pace {
             self.doubt(now);
         }
         self.offers = may_be_slow && now >= self.doubted_until;
-        // Only a living peer can renew its offer, so the estimator gets the time to suspect a dead one.
+        // Forget the peer's offer when this node withdraws its own. Only a running peer can offer again, so the full
+        // rate lasts until the estimator suspects a dead one.
         self.peer_offers &= self.offers;
         self.slow_since = self.peer_offers.then(|| self.slow_since.unwrap_or(now));
         was_slow && !self.is_slow()

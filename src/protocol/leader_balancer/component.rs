@@ -1,6 +1,6 @@
 //! The component: collects load reports and decides when to request a leadership transfer.
 
-use super::config::Config;
+use super::Config;
 use crate::base::error::{CallError, Fault};
 use crate::base::event::{Event, EventType};
 use crate::base::id::{Incarnation, NodeId};
@@ -66,6 +66,7 @@ pub struct LeaderBalancer {
     waited_from: Option<Time>,
     /// Whether a transfer is in progress.
     asked: bool,
+    /// The numbers of requested and of completed transfers.
     moves: (u64, u64),
 }
 
@@ -91,7 +92,7 @@ impl LeaderBalancer {
     fn report(&mut self, cx: &mut Context<'_, Self>) {
         cx.set_timer(Timer::Report, self.config.report_every);
         if self.leader == Some(cx.me().node) {
-            return self.weigh(cx);
+            return self.compare_loads(cx);
         }
         if let Some(peer) = self.leader.and_then(|leader| cx.members().get(leader)) {
             let report = Message { score: self.score, hears_majority: Self::hears_majority(cx.members()) };
@@ -100,7 +101,7 @@ impl LeaderBalancer {
     }
 
     /// On the leader: compares the reported scores, and requests a transfer when all conditions hold.
-    fn weigh(&mut self, cx: &mut Context<'_, Self>) {
+    fn compare_loads(&mut self, cx: &mut Context<'_, Self>) {
         let (now, fresh) = (cx.now(), 3 * self.config.report_every);
         let mine = self.score;
         for (incarnation, peer) in &mut self.loads {
@@ -145,7 +146,7 @@ impl LeaderBalancer {
         }
     }
 
-    fn led_by(&mut self, leader: Option<NodeId>, cx: &mut Context<'_, Self>) {
+    fn leader_changed(&mut self, leader: Option<NodeId>, cx: &mut Context<'_, Self>) {
         let me = Some(cx.me().node);
         if self.leader == leader {
             return;
@@ -207,12 +208,12 @@ impl NetComponent for LeaderBalancer {
             Input::Peer(PeerChange::Ended { incarnation, .. }) => _ = self.loads.remove(incarnation),
             Input::Event(event) => {
                 if let Some(leader) = event.get::<LogLeader>() {
-                    self.led_by(leader.node, cx);
+                    self.leader_changed(leader.node, cx);
                 }
             }
             Input::Signal(Signal::Timer(Timer::Report)) => self.report(cx),
             Input::Signal(Signal::Answer(moved)) => self.answered(moved),
-            // a log's node has no tasks to count
+            // The score counts no tasks, because the log has none.
             Input::Load(sample) => self.score = score::score(&sample, 0).map(score::tenths),
             _ => {}
         }

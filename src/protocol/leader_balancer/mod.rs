@@ -21,11 +21,48 @@
 //! transfer extension).
 
 mod component;
-mod config;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 pub use component::{LeaderBalancer, LeaderTransferAsked, Message, NAME, Timer};
-pub use config::Config;
+
+/// Settings of a [`LeaderBalancer`]. All members need equal settings.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
+pub struct Config {
+    /// Interval between load reports, and between the leader's comparisons. Default: 2 s.
+    pub report_every: Duration,
+    /// How long a member must have the better score. Default: 30 s.
+    /// Choose several report intervals; a longer time ignores longer bursts of work.
+    pub sustained: Duration,
+    /// Minimum time as leader before a transfer, and between two transfer requests.
+    /// Default: 15 min, so at most four transfers per hour. Choose more than `sustained`.
+    pub tenure: Duration,
+    #[cfg(feature = "lab")]
+    pub mutant: Option<Mutant>,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Config {
+            report_every: Duration::from_secs(2),
+            sustained: Duration::from_secs(30),
+            tenure: Duration::from_secs(15 * 60),
+            #[cfg(feature = "lab")]
+            mutant: None,
+        }
+    }
+}
+
+/// Bugs for the tests to catch.
 #[cfg(feature = "lab")]
-pub use config::Mutant;
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
+pub enum Mutant {
+    /// The leader requests a transfer after a single good report.
+    AtOnce,
+    /// A new leader requests a transfer without waiting for [`Config::tenure`].
+    NoTenure,
+    /// The leader never requests a transfer.
+    NeverAsks,
+}

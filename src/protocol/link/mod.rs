@@ -36,16 +36,13 @@
 //! components must bound the queue. For example, a delivery component limits its unstable bytes and receives
 //! credit for acknowledged bytes. [`Link::queued_bytes`] returns the queue size.
 
+mod endpoint;
 mod frame;
-mod half;
-mod incoming;
-mod outgoing;
 #[cfg(test)]
 mod property;
 
+pub use endpoint::{FrameVerdict, Link};
 pub use frame::{BLOCK_BYTES_MAX, FrameHeader, FrameKind, Malformed};
-pub use half::Link;
-pub use incoming::FrameVerdict;
 
 use crate::base::id::Incarnation;
 use std::time::Duration;

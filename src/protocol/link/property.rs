@@ -2,7 +2,7 @@
 //! reorders, sessions that break, nodes that restart. The same property must
 //! catch the planted bugs.
 
-use super::half::SEQUENCED;
+use super::endpoint::SEQUENCED;
 use super::*;
 use crate::base::id::{Kind, NodeId};
 use crate::base::time::Time;

@@ -29,7 +29,7 @@
 //!
 //! The price: while a claimant is unreachable, its targets are no witnesses. It may have excluded them.
 
-use super::excluded::ExcludedSet;
+use super::ended_set::EndedSet;
 use super::message::{Claim, ClaimReport};
 use crate::base::id::Incarnation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +42,7 @@ pub(super) struct Claims {
     answered_before: BTreeSet<Incarnation>,
     peers: BTreeMap<Incarnation, PeerClaims>,
     /// The targets of claims that may have succeeded, and that nobody can withdraw any more.
-    abandoned: ExcludedSet,
+    abandoned: EndedSet,
 }
 
 #[derive(Default)]
@@ -61,7 +61,7 @@ pub(super) struct Electorate<'a> {
     pub(super) majority: usize,
     /// The other voters, each with whether it is suspected.
     pub(super) peers: BTreeMap<Incarnation, bool>,
-    pub(super) ended: &'a ExcludedSet,
+    pub(super) ended: &'a EndedSet,
 }
 
 impl Claims {
@@ -76,7 +76,7 @@ impl Claims {
         if report.greeting {
             peer.inherited.clone_from(&report.at_risk);
         } else {
-            let still = ExcludedSet::from_iter(report.at_risk.iter().copied());
+            let still = EndedSet::from_iter(report.at_risk.iter().copied());
             peer.inherited.retain(|target| still.covers(*target));
         }
         peer.received = report;
@@ -104,7 +104,7 @@ impl Claims {
     }
 
     /// Returns the targets of all claims that this node holds, including its own claim.
-    pub(super) fn at_risk(&self) -> ExcludedSet {
+    pub(super) fn at_risk(&self) -> EndedSet {
         let held = self.peers.values().flat_map(|peer| peer.received.claim.targets.iter().chain(&peer.inherited));
         held.chain(&self.own.targets).copied().chain(self.abandoned()).collect()
     }
@@ -117,7 +117,7 @@ impl Claims {
         let trusted = |voter: &Incarnation| voters.peers.get(voter) == Some(&false);
         let stays = self.peers.iter().filter(|(claimant, _)| **claimant < voters.me || !trusted(claimant));
         let taken = stays.flat_map(|(_, peer)| &peer.received.claim.targets);
-        let taken: ExcludedSet = taken.copied().chain(self.abandoned()).collect();
+        let taken: EndedSet = taken.copied().chain(self.abandoned()).collect();
         let available = voters.peers.keys().copied().filter(trusted).chain([voters.me]);
         let mut left: Vec<Incarnation> = available.filter(|voter| !taken.covers(*voter)).collect();
         wanted.sort_by_key(|target| (left.contains(target), *target));
@@ -143,7 +143,7 @@ impl Claims {
     pub(super) fn confirmed(&mut self, voters: &Electorate<'_>) -> Vec<Incarnation> {
         let answers = self.peers.iter().filter(|(_, peer)| peer.received.answers == Some(self.own.round));
         let reported = answers.clone().flat_map(|(_, peer)| peer.received.at_risk.iter().copied());
-        let at_risk: ExcludedSet = reported.chain(self.at_risk().incarnations()).collect();
+        let at_risk: EndedSet = reported.chain(self.at_risk().incarnations()).collect();
         let answered = answers.map(|(peer, _)| *peer).filter(|peer| voters.peers.contains_key(peer));
         let witnesses: BTreeSet<Incarnation> = answered
             .chain(voters.joined.then_some(voters.me))

@@ -1,18 +1,15 @@
-//! The membership component: turns peer faults into votes, and a majority of votes into an exclusion.
-
-mod confirming;
-mod describe;
-mod observers;
-mod voting;
+//! The membership component. It turns peer faults into votes, a majority of votes into a claim, and a confirmed claim
+//! into an exclusion.
 
 #[cfg(feature = "lab")]
 use super::Mutant;
-use super::claims::Claims;
-use super::excluded::{AddOutcome, ExcludedSet};
-use super::exclusion_votes::ExclusionVotes;
-use super::peer_faults::PeerFaults;
-use super::view::{role_by, view};
+use super::claims::{Claims, Electorate};
+use super::ended_set::{AddOutcome, EndedSet};
+use super::events::{role_in, view};
+use super::message::ClaimReport;
+use super::votes::{ExclusionVotes, PeerFaults};
 use super::{AckStalled, Config, Joining, MembershipMessage, PeerEnded, View, VoterSet};
+use crate::base::codec::{put_head, take_head};
 use crate::base::error::Fault;
 use crate::base::event::{AnyEvent, EventType};
 use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
@@ -22,34 +19,36 @@ use crate::component::{
     RestartPolicy, StartInfo, To,
 };
 use crate::protocol::failure_detector::{SelfPaused, Suspicion};
+use crate::protocol::membership::NeverMet;
 use std::collections::BTreeSet;
+
+/// Ticks per `exclude_after`. A vote is repeated at every tick and expires after this many ticks.
+const TICKS: u32 = 4;
 
 /// The only timer of the component; fires four times per `exclude_after`.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct MembershipTimer;
-
-/// Ticks per `exclude_after`. A vote is repeated at every tick and expires after this many ticks.
-const TICKS: u32 = 4;
 
 /// Tracks the voters and the excluded incarnations: see [`super`].
 pub struct Membership {
     config: Config,
     start_info: Option<StartInfo>,
     /// The voter set, if a replicated log defines the voters.
-    list: Option<VoterSet>,
+    voter_set: Option<VoterSet>,
     peer_faults: PeerFaults,
     /// The faults of incarnations that only other voters have met. An earlier incarnation may still be a peer here.
     unmet_faults: PeerFaults,
     exclusion_votes: ExclusionVotes,
     /// The incarnations that this node voted to exclude in its latest message.
-    said: BTreeSet<Incarnation>,
+    own_votes: BTreeSet<Incarnation>,
     version: u64,
     /// Ticks for which a withdrawal is still repeated.
     withdrawing: u32,
     claims: Claims,
     /// The delivery components of this node that have not joined yet.
     joining: BTreeSet<Kind>,
-    ended: ExcludedSet,
+    ended: EndedSet,
+    /// Whether the ended set has grown by an exclusion that the peers have not been told.
     ended_untold: bool,
     ended_count: u64,
     view: Option<View>,
@@ -58,7 +57,7 @@ pub struct Membership {
     /// For an observer: whether this incarnation has had a sync source.
     had_sync_source: bool,
     /// For an observer: the time since which no sync source is connected.
-    alone: Option<Time>,
+    alone_since: Option<Time>,
     junk: u64,
     #[cfg(feature = "lab")]
     mutant: Option<Mutant>,
@@ -70,22 +69,22 @@ impl Membership {
         Membership {
             config,
             start_info: None,
-            list: None,
+            voter_set: None,
             peer_faults: PeerFaults::default(),
             unmet_faults: PeerFaults::default(),
             exclusion_votes: ExclusionVotes::default(),
-            said: BTreeSet::new(),
+            own_votes: BTreeSet::new(),
             version: 0,
             withdrawing: 0,
             claims: Claims::default(),
             joining: BTreeSet::new(),
-            ended: ExcludedSet::default(),
+            ended: EndedSet::default(),
             ended_untold: false,
             ended_count: 0,
             view: None,
             due: None,
             had_sync_source: false,
-            alone: None,
+            alone_since: None,
             junk: 0,
             #[cfg(feature = "lab")]
             mutant: None,
@@ -100,15 +99,15 @@ impl Membership {
 
     /// Returns whether this node votes. If a log defines the voters, this is false until the first voter set arrives.
     fn is_voter(&self) -> bool {
-        self.start_info.as_ref().is_some_and(|start_info| match &self.list {
-            Some(list) => list.seat(start_info.me.node).is_some(),
+        self.start_info.as_ref().is_some_and(|start_info| match &self.voter_set {
+            Some(voter_set) => voter_set.seat(start_info.me.node).is_some(),
             None => start_info.voter && !self.config.voters_from_log,
         })
     }
 
     /// Returns the number of voters.
     fn configured(&self) -> usize {
-        let listed = self.list.as_ref().map(|list| list.seats.len());
+        let listed = self.voter_set.as_ref().map(|voter_set| voter_set.seats.len());
         listed.or(self.start_info.as_ref().map(|start_info| start_info.voters)).unwrap_or(0)
     }
 
@@ -118,21 +117,21 @@ impl Membership {
     }
 
     fn linked_voters<'a>(&self, members: &'a Members) -> impl Iterator<Item = &'a Peer> {
-        members.iter().filter(|peer| role_by(peer, self.list.as_ref()) == PeerRole::Voter)
+        members.iter().filter(|peer| role_in(peer, self.voter_set.as_ref()) == PeerRole::Voter)
     }
 
     fn has_role(&self, incarnation: Incarnation, role: PeerRole, members: &Members) -> bool {
-        members.current(incarnation).is_some_and(|peer| role_by(peer, self.list.as_ref()) == role)
+        members.current(incarnation).is_some_and(|peer| role_in(peer, self.voter_set.as_ref()) == role)
     }
 
     /// Installs a voter set from the log. Discards the votes by and against removed nodes.
-    fn listed(&mut self, list: &VoterSet, members: &Members) {
-        self.ended.retain(|ended| list.seat(ended.node).is_some());
-        self.claims.retain_abandoned(|target| list.seat(target.node).is_some());
-        for peer in members.iter().filter(|peer| list.seat(peer.incarnation.node).is_none()) {
+    fn install_voter_set(&mut self, voter_set: &VoterSet, members: &Members) {
+        self.ended.retain(|ended| voter_set.seat(ended.node).is_some());
+        self.claims.retain_abandoned(|target| voter_set.seat(target.node).is_some());
+        for peer in members.iter().filter(|peer| voter_set.seat(peer.incarnation.node).is_none()) {
             self.exclusion_votes.forget(peer.incarnation);
         }
-        self.list = Some(list.clone());
+        self.voter_set = Some(voter_set.clone());
     }
 
     fn name<'a>(&'a self, node: NodeId, members: &'a Members) -> &'a str {
@@ -162,7 +161,7 @@ impl Membership {
         let Some(peer) = cx.ended_peer().filter(|peer| peer.role != PeerRole::Client) else {
             return;
         };
-        let (role, name) = (role_by(peer, self.list.as_ref()), peer.name.clone());
+        let (role, name) = (role_in(peer, self.voter_set.as_ref()), peer.name.clone());
         self.ended_count += 1;
         log::info!(target: "nodewright::membership", "{name} ({incarnation}) ended: {}", why_text(why));
         cx.publish(PeerEnded { incarnation, name, why });
@@ -187,7 +186,7 @@ impl Membership {
         self.exclusion_votes.forget(incarnation);
         self.peer_faults.forget(incarnation);
         self.unmet_faults.forget(incarnation);
-        self.said.retain(|said| said.node != incarnation.node || said.number > incarnation.number);
+        self.own_votes.retain(|own_votes| own_votes.node != incarnation.node || own_votes.number > incarnation.number);
     }
 
     /// Excludes `incarnation`, after a majority vote or after a voter has reported its end.
@@ -216,8 +215,9 @@ impl Membership {
     /// Returns the ended set for peers that have not asked for it.
     fn ends_to_tell(&self, members: &Members) -> Vec<Incarnation> {
         let mut ended = self.ended.incarnations();
-        // A new peer would stop waiting for a voter that has returned since. With a log, it hears of that return.
-        if self.list.is_none() && !planted!(self.mutant, OutdatedEndsTold) {
+        // Leave out the ends of voters that have returned since. With configured voters, a new peer would hear only of
+        // the end, and stop waiting for that voter. With a log, it also hears of the return.
+        if self.voter_set.is_none() && !planted!(self.mutant, OutdatedEndsTold) {
             ended.retain(|end| members.get(end.node).is_none_or(|peer| peer.incarnation.number <= end.number));
         }
         ended
@@ -285,15 +285,15 @@ impl Membership {
             self.joining.extend(waiting.then_some(delivery));
         } else if event.get::<SelfPaused>().is_some() {
             self.restart_fault_timers(now);
-        } else if let Some(list) = event.get::<VoterSet>().filter(|_| self.config.voters_from_log) {
-            self.listed(list, members);
+        } else if let Some(voter_set) = event.get::<VoterSet>().filter(|_| self.config.voters_from_log) {
+            self.install_voter_set(voter_set, members);
         }
     }
 
     fn restart_fault_timers(&mut self, now: Time) {
         self.peer_faults.restart_fault_timers(now);
         self.unmet_faults.restart_fault_timers(now);
-        self.alone = self.alone.map(|_| now);
+        self.alone_since = self.alone_since.map(|_| now);
     }
 
     fn tick(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
@@ -304,12 +304,12 @@ impl Membership {
         }
         self.due = Some(now + every);
         cx.set_timer(MembershipTimer, every);
-        if !self.update_votes(cx) && (!self.said.is_empty() || self.withdrawing > 0) {
+        if !self.update_votes(cx) && (!self.own_votes.is_empty() || self.withdrawing > 0) {
             self.withdrawing = self.withdrawing.saturating_sub(1);
             self.send_votes(cx);
         }
         let configured = self.start_info.as_ref().is_some_and(|start_info| start_info.voter);
-        if self.is_voter() || self.list.is_some() {
+        if self.is_voter() || self.voter_set.is_some() {
             self.end_observers(cx);
         }
         // A configured node has no sync source: it waits for its first voter set, or has lost its vote.
@@ -317,6 +317,211 @@ impl Membership {
             return self.check_sync_source(now, cx.members());
         }
         Ok(())
+    }
+
+    /// Returns the peers with this role whose fault has lasted for `exclude_after`.
+    fn overdue_peers(&self, role: PeerRole, now: Time, members: &Members) -> impl Iterator<Item = Incarnation> {
+        self.peer_faults
+            .lasting(self.config.exclude_after, now)
+            .filter(move |incarnation| self.has_role(*incarnation, role, members))
+    }
+
+    /// Sends this node's votes if they have changed. Returns whether they have changed.
+    fn update_votes(&mut self, cx: &mut Context<'_, Self>) -> bool {
+        let members = cx.members();
+        if !self.is_voter() {
+            return false;
+        }
+        let mut accused: BTreeSet<Incarnation> = self.overdue_peers(PeerRole::Voter, cx.now(), members).collect();
+        // An incarnation that has died before it met this one is no peer, but its exclusion may need this vote.
+        accused.extend(self.unmet_faults.lasting(self.config.exclude_after, cx.now()).filter(|it| {
+            is_unmet(*it, members) && self.voter_set.as_ref().is_none_or(|voter_set| voter_set.seat(it.node).is_some())
+        }));
+        if accused == self.own_votes {
+            return false;
+        }
+        for incarnation in accused.symmetric_difference(&self.own_votes) {
+            let verb = if accused.contains(incarnation) { "votes to exclude" } else { "withdraws its vote to exclude" };
+            log::info!(target: "nodewright::membership", "{verb} {} ({incarnation})", self.name(incarnation.node, members));
+        }
+        accused
+            .difference(&self.own_votes)
+            .filter(|it| is_unmet(**it, members))
+            .for_each(|it| cx.publish(NeverMet(*it)));
+        self.own_votes = accused;
+        self.version += 1;
+        self.withdrawing = if self.own_votes.is_empty() { TICKS } else { 0 };
+        self.send_votes(cx);
+        true
+    }
+
+    fn send_votes(&mut self, cx: &mut Context<'_, Self>) {
+        let members = cx.members();
+        self.exclusion_votes.record_vote(cx.me(), self.version, self.own_votes.clone(), cx.now());
+        let claims = MembershipMessage::VotesToExclude {
+            version: self.version,
+            incarnations: self.own_votes.iter().copied().collect(),
+        };
+        for voter in self.linked_voters(members) {
+            cx.send(To::Incarnation(voter.incarnation), Lane::Probe, &claims);
+        }
+    }
+
+    /// Returns the incarnations whose exclusion is confirmed now. `outvoted` have a majority of votes against them.
+    fn confirm(&mut self, outvoted: Vec<Incarnation>, cx: &Context<'_, Self>) -> Vec<Incarnation> {
+        self.claims.retain_abandoned(|target| !self.ended.covers(target));
+        if outvoted.is_empty() && !self.claims.has_work() {
+            return Vec::new();
+        }
+        let (me, members) = (cx.me(), cx.members());
+        // Do not claim a target that has restarted, because a restart must not be reported as an end (see
+        // `peer_ended`). The exclusion of this node itself is left to the other voters.
+        let open = |target: &Incarnation| {
+            let restarted = members.get(target.node).is_some_and(|peer| peer.incarnation > *target);
+            self.is_voter() && target.node != me.node && !restarted && !self.ended.covers(*target)
+        };
+        let wanted = outvoted.into_iter().chain(self.claims.abandoned()).filter(open).collect();
+        let peers = self.linked_voters(members).filter(|peer| !self.ended.covers(peer.incarnation));
+        let voters = Electorate {
+            me,
+            joined: self.may_witness(),
+            majority: self.majority(),
+            peers: peers.map(|peer| (peer.incarnation, peer.suspected)).collect(),
+            ended: &self.ended,
+        };
+        self.claims.claim(wanted, &voters);
+        self.claims.confirmed(&voters)
+    }
+
+    /// Excludes the incarnations that a majority has voted against, as far as a majority of the voters remains.
+    fn decide(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        let majority = match (planted!(self.mutant, OneOpinionEnds), self.is_voter()) {
+            (true, _) => 1,
+            (_, true) => self.majority(),
+            // Other nodes may not know the number of voters, so they rely on the voters' reports.
+            (_, false) => usize::MAX,
+        };
+        let outvoted = self.exclusion_votes.excluded_by_majority(majority, cx.now(), self.config.exclude_after);
+        for incarnation in if self.skips_claims() { outvoted } else { self.confirm(outvoted, cx) } {
+            self.end(incarnation, "a majority of the voters voted to exclude it", cx)?;
+        }
+        for peer in cx.members().possible_voters() {
+            self.report(peer, false, cx);
+        }
+        Ok(())
+    }
+
+    /// Sends the ended set and the claims to `peer`, if the claims have changed. Returns whether it has sent them.
+    fn report(&mut self, peer: Incarnation, greeting: bool, cx: &mut Context<'_, Self>) -> bool {
+        let Some(report) = self.claims.report(peer, self.may_witness(), greeting) else { return false };
+        let mut body = Vec::new();
+        put_head(&mut body, &report);
+        let ended = MembershipMessage::Ended(self.ends_to_tell(cx.members()));
+        cx.send_with(To::Incarnation(peer), Lane::Control, &ended, &body);
+        true
+    }
+
+    /// Reads the body of an `Ended` message. An empty body changes nothing.
+    fn report_arrived(&mut self, from: Incarnation, body: &[u8]) {
+        if body.is_empty() || self.skips_claims() {
+            return;
+        }
+        // A peer with another voter set may name more nodes than this node's set has.
+        let limit = 2 * self.configured() + 1;
+        match take_head::<ClaimReport>(body) {
+            Some((report, _)) if report.at_risk.len().max(report.claim.targets.len()) <= limit => {
+                self.claims.receive(from, report);
+            }
+            _ => self.junk += 1,
+        }
+    }
+
+    /// A voter that has not joined still counts as failed.
+    fn may_witness(&self) -> bool {
+        self.is_voter() && (self.joining.is_empty() || planted!(self.mutant, UnjoinedWitness))
+    }
+
+    fn skips_claims(&self) -> bool {
+        planted!(matches!(self.mutant, Some(Mutant::OneOpinionEnds | Mutant::VotesEndAtOnce)))
+    }
+
+    /// Excludes overdue observers and joining nodes without a vote. This is safe, because no majority
+    /// counts on them.
+    fn end_observers(&self, cx: &mut Context<'_, Self>) {
+        let members = cx.members();
+        let now = cx.now();
+        for observer in self.overdue_peers(PeerRole::Observer, now, members).chain(self.overdue_peers(
+            PeerRole::Joiner,
+            now,
+            members,
+        )) {
+            log::info!(target: "nodewright::membership", "excludes {} ({observer}), which has no vote and does not answer", self.name(observer.node, members));
+            cx.exclude(observer);
+        }
+    }
+
+    /// Restarts an observer whose sync sources have all been unavailable for `exclude_after`.
+    fn check_sync_source(&mut self, now: Time, members: &Members) -> Result<(), Fault> {
+        if self.linked_voters(members).next().is_none() {
+            let alone_since = *self.alone_since.get_or_insert(now);
+            if !self.had_sync_source || now.since(alone_since) < self.config.exclude_after {
+                return Ok(());
+            }
+        } else {
+            self.alone_since = None;
+            if self.overdue_peers(PeerRole::Voter, now, members).count() < self.linked_voters(members).count() {
+                return Ok(());
+            }
+        }
+        Err(Fault::Excluded("no sync source answers this observer any more: it joins again".to_owned()))
+    }
+
+    fn describe(&self, into: &mut Inspection) {
+        let members = &into.members();
+        if self.start_info.is_none() {
+            return;
+        }
+        let linked = self.linked_voters(members).count() + usize::from(self.is_voter());
+        into.row("connected voters", format!("{linked} of {}, majority {}", self.configured(), self.majority()));
+        into.row("exclude after", format!("{:?}", self.config.exclude_after));
+        for (incarnation, what) in self.peer_faults.describe().chain(self.unmet_faults.describe()) {
+            into.row(format!("{} {incarnation}", self.name(incarnation.node, members)), what);
+        }
+        for accused in self.exclusion_votes.accused() {
+            into.row(format!("accused {accused}"), self.describe_votes(accused, members));
+        }
+        for incarnation in self.claims.at_risk().incarnations() {
+            into.row(format!("claimed {incarnation}"), "its exclusion waits for a majority that would remain");
+        }
+        if !self.joining.is_empty() {
+            into.row("confirms exclusions", "no: this node has not joined yet");
+        }
+        for incarnation in self.ended.incarnations() {
+            into.row(format!("ended of {}", self.name(incarnation.node, members)), incarnation);
+        }
+        if self.junk > 0 {
+            into.row("claims dropped", self.junk);
+        }
+    }
+
+    /// Describes the end of a message's origin, or the votes to exclude the origin.
+    fn describe_origin(&self, origin: Incarnation, members: &Members) -> Option<String> {
+        if self.ended.covers(origin) {
+            return Some(format!("its origin {origin} has ended"));
+        }
+        let accused = self.exclusion_votes.accused().contains(&origin);
+        accused.then(|| {
+            format!("the exclusion of its origin {origin} is requested {}", self.describe_votes(origin, members))
+        })
+    }
+
+    /// Lists the voters that vote to exclude `accused`.
+    fn describe_votes(&self, accused: Incarnation, members: &Members) -> String {
+        let now = self.due.map_or(Time::ZERO, |due| due - self.config.exclude_after / TICKS);
+        let accusers = self.exclusion_votes.accusers(accused, now, self.config.exclude_after);
+        let names: Vec<&str> = accusers.map(|node| self.name(node, members)).collect();
+        let needed = self.majority();
+        format!("by {} of {needed} needed: {}", names.len(), names.join(", "))
     }
 }
 
@@ -366,9 +571,11 @@ impl NetComponent for Membership {
                 self.tick(cx)
             }
             Input::Message { from, head, body } => {
-                // The ended set comes first: the report may withdraw a claim that has succeeded.
+                // Handle the ended set before the report. The report may withdraw a claim that has succeeded, and the
+                // claim's targets must be known as ended by then.
                 self.message(from, head, cx)?;
-                // A report is not repeated, so it is also kept from a node whose vote this node has yet to learn.
+                // A report is sent only once. So keep it even from a node that may have a vote of which this node has
+                // not learned yet.
                 if cx.members().current(from).is_some_and(|peer| peer.role.may_vote()) {
                     self.report_arrived(from, &body);
                 }
@@ -401,7 +608,7 @@ impl NetComponent for Membership {
         let view = self
             .start_info
             .as_ref()
-            .map(|start_info| view(start_info, self.list.as_ref(), cx.members(), self.ended_count));
+            .map(|start_info| view(start_info, self.voter_set.as_ref(), cx.members(), self.ended_count));
         if let Some(view) = view.filter(|view| self.view.as_ref() != Some(view)) {
             self.view = Some(view.clone());
             cx.publish(view);

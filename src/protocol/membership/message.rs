@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 /// Each message contains the sender's whole state, so loss and duplication are harmless.
 ///
 /// ```text
-/// alpha ---- Accuses [delta.1] ----> beta, gamma     repeated while the fault lasts
-/// beta  ---- Accuses [delta.1] ----> alpha, gamma    a majority of four is three
-/// gamma ---- Accuses [delta.1] ----> alpha, beta     third vote: each node claims the exclusion
+/// alpha ------ Votes [delta.1] ----> beta, gamma     repeated while the fault lasts
+/// beta  ------ Votes [delta.1] ----> alpha, gamma    a majority of four is three
+/// gamma ------ Votes [delta.1] ----> alpha, beta     third vote: each node claims the exclusion
 /// alpha <--- Ended [] + report ----> beta, gamma     two rounds confirm the claim of alpha
 /// alpha ---- Ended [delta.1] ------> all             for nodes that missed a vote
 /// ```

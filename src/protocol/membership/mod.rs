@@ -37,69 +37,17 @@
 mod claims;
 mod component;
 mod config;
-mod excluded;
-mod exclusion_votes;
+mod ended_set;
+mod events;
 mod message;
-mod peer_faults;
 #[cfg(test)]
 mod tests;
-mod view;
-mod voter_set;
+mod votes;
 
 pub use component::{Membership, MembershipTimer};
 pub use config::Config;
 #[cfg(feature = "lab")]
 pub use config::Mutant;
+pub use events::{AckStalled, Joining, Member, MemberSet, PeerEnded, View, VoterEntry, VoterSet};
+pub(crate) use events::{NeverMet, RemovedFromLog};
 pub use message::MembershipMessage;
-pub use view::{Member, PeerEnded, View};
-pub(crate) use voter_set::RemovedFromLog;
-pub use voter_set::{MemberSet, VoterEntry, VoterSet};
-
-use crate::base::event::Event;
-use crate::base::id::{Incarnation, Kind};
-
-/// This node votes to exclude an incarnation that it has never met. No failure detector reports such a silence.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(crate) struct NeverMet(pub(crate) Incarnation);
-
-impl Event for NeverMet {
-    const NAME: &'static str = "never_met";
-}
-
-/// A delivery component stores more than its limit, because `incarnation` does not acknowledge.
-/// Counts as a peer fault while `holding` is true. The latest event for each node is retained.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct AckStalled {
-    /// The peer whose acknowledgements are missing.
-    pub incarnation: Incarnation,
-    /// Whether the acknowledgements are still stalled.
-    pub holding: bool,
-}
-
-impl Event for AckStalled {
-    const NAME: &'static str = "holding_back";
-    const RETAINED: bool = true;
-
-    fn retained_key(&self) -> u64 {
-        self.incarnation.node.0
-    }
-}
-
-/// A delivery component of this node waits for the state of other voters, so the node still counts as failed.
-/// Such a node confirms no exclusion. The latest event of each component is retained.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct Joining {
-    /// The delivery component.
-    pub delivery: Kind,
-    /// Whether the component still waits.
-    pub waiting: bool,
-}
-
-impl Event for Joining {
-    const NAME: &'static str = "joining";
-    const RETAINED: bool = true;
-
-    fn retained_key(&self) -> u64 {
-        self.delivery.0.into()
-    }
-}

@@ -2,7 +2,7 @@ use super::message::ClaimReport;
 use super::*;
 use crate::base::codec::{put_head, take_head};
 use crate::base::error::Fault;
-use crate::base::id::NodeId;
+use crate::base::id::{Incarnation, NodeId};
 use crate::component::{EndReason, ErasedInput, Lane, PeerChange, PeerRole, To};
 use crate::protocol::failure_detector::{SelfPaused, Suspicion};
 use crate::protocol::test_driver::{Did, TestDriver};

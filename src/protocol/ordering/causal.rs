@@ -11,7 +11,6 @@
 //! causal broadcast); Birman, Schiper, Stephenson, 1991.
 
 use super::dependencies::Dependencies;
-use super::older_ends::OlderEnds;
 use crate::base::id::{Incarnation, IncarnationNumber, NodeId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,6 +23,8 @@ const CLOSED_NAMED: usize = 2;
 /// The count of an entry that stands for its incarnation and all earlier ones of the same node. The sender has retired
 /// them and no longer names them. A receiver first delivers the batches that it knows of them, and none later.
 pub(crate) const FLOOR: u64 = 0;
+/// Ends remembered per node. The limit exceeds the number of origins that can retire at once.
+pub(crate) const OLDER_ENDS_KEPT: usize = 8192;
 
 /// The batches of `origin` wait until `count` batches of `cause` are delivered.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
@@ -55,8 +56,8 @@ pub struct Causal {
 }
 
 impl Causal {
-    /// A queue with a planted bug: it compares how much was delivered of
-    /// whomever, as a Lamport clock would.
+    /// Returns a queue with a planted bug: it compares only the total number of delivered batches, as a Lamport clock
+    /// would.
     #[cfg(feature = "lab")]
     pub fn by_one_number() -> Self {
         Causal { one_number: true, ..Causal::default() }
@@ -241,6 +242,46 @@ impl Causal {
             }
             self.deliver(origin, seq, ready);
         }
+    }
+}
+
+/// The last batch numbers of the retired origins that messages no longer list.
+///
+/// A crash loop can retire thousands of origins at once. Without these numbers, a lost or late batch of such an origin
+/// would count as delivered.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) struct OlderEnds {
+    ends: BTreeMap<NodeId, BTreeMap<IncarnationNumber, u64>>,
+}
+
+impl OlderEnds {
+    pub(crate) fn keep(&mut self, origin: Incarnation, end: u64) {
+        let ends = self.ends.entry(origin.node).or_default();
+        let kept = ends.entry(origin.number).or_default();
+        *kept = end.max(*kept);
+        if ends.len() > OLDER_ENDS_KEPT {
+            ends.pop_first();
+        }
+    }
+
+    pub(crate) fn get(&self, origin: Incarnation) -> Option<u64> {
+        self.ends.get(&origin.node)?.get(&origin.number).copied()
+    }
+
+    /// Returns whether the limit may have pushed out the end of `origin`.
+    pub(crate) fn may_have_dropped(&self, origin: Incarnation) -> bool {
+        let full = self.ends.get(&origin.node).filter(|ends| ends.len() >= OLDER_ENDS_KEPT);
+        full.and_then(BTreeMap::first_key_value).is_some_and(|(oldest, _)| origin.number < *oldest)
+    }
+
+    /// Returns the ends, the oldest of each node first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Incarnation, u64)> {
+        let by_node = self.ends.iter();
+        by_node.flat_map(|(&node, ends)| ends.iter().map(move |(&number, &end)| (Incarnation { node, number }, end)))
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.ends.clear();
     }
 }
 

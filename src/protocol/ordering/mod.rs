@@ -4,9 +4,7 @@
 //! - [`fifo`]: one sender's batches in the sender's order.
 //! - [`causal`]: batches in happened-before order.
 //! - [`dependencies`]: the encoding of a batch's causal dependencies.
-//! - `older_ends`: the last batch numbers of origins that retired long ago.
 
 pub mod causal;
 pub mod dependencies;
 pub mod fifo;
-pub(crate) mod older_ends;

@@ -1,4 +1,4 @@
-//! Compares the list of files with the inventories of the nodes.
+//! Counts the copies of files: compares the ring's list of files with the parts that each node stores (its inventory).
 //!
 //! The list is read first. A file is listed only after its copies are stored, so a new file never seems to lack copies.
 //!
@@ -7,7 +7,7 @@
 
 use super::elapsed_ms;
 use super::report::{Inventory, PartKey, Route};
-use super::survey::{Standing, Survey};
+use super::survey::{Reachability, Survey};
 use super::values::{CopiesPage, FileCopies, FileCounts, Health, PartCopy};
 use crate::base::id::{Incarnation, NodeId};
 use crate::base::time::Time;
@@ -311,7 +311,8 @@ fn known<'a>(part: &'a [CountedCopy], survey: &'a Survey<'_>) -> impl Iterator<I
 fn needed_nodes(parts: &[Vec<CountedCopy>], survey: &Survey<'_>) -> BTreeMap<NodeId, bool> {
     let mut needed = BTreeMap::new();
     // Only some readers reach a node with broken links. So the copies of such a node replace no other copy.
-    let linked = |copy: &CountedCopy| survey.nodes.get(&copy.node).filter(|node| node.standing == Standing::Linked);
+    let linked =
+        |copy: &CountedCopy| survey.nodes.get(&copy.node).filter(|node| node.reachability == Reachability::Linked);
     for part in parts {
         if known(part, survey).next().is_none() {
             return BTreeMap::new();

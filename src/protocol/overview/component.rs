@@ -1,25 +1,31 @@
-//! The component: dispatches inputs, and observes the local node.
+//! The component: observes the local node, collects the reports of all nodes for a caller, and answers the calls.
+//!
+//! During a collection, the timers show its stage: [`Timer::Reports`] is set while reports may arrive, and
+//! [`Timer::Answer`] until the callers have their answer.
 
 use super::census::{Census, FileList};
-use super::contacts::Contacts;
-use super::elapsed_ms;
 use super::gauges::{GAUGES_MAX, Gauges, NodeGauges};
 use super::history::{HISTORY_BYTES_MAX, History, Totals};
-use super::proofs::Proofs;
+use super::local_view::{Contacts, Proofs};
 use super::report::{
     Content, Fact, InventoryPage, InventoryRequest, LinkFacts, Message, NodeReport, Route, ServiceFacts, Shortage,
 };
-use super::round::Round;
-use super::survey::Composition;
-use super::values::{ComponentOverview, Health, MachineUsage, Overview, Situation, TimelineEvent};
-use crate::base::error::Fault;
+use super::survey::{Composition, Round, Survey};
+use super::values::{
+    ClusterHistory, ClusterVerdict, ComponentOverview, CopiesPage, Health, HistorySpan, MachineUsage, Overview,
+    Situation, TimelineEvent,
+};
+use super::{describe, elapsed_ms};
+use crate::base::error::{CallError, Fault};
 use crate::base::event::{AnyEvent, EventType};
-use crate::base::id::{Incarnation, NodeId};
+use crate::base::id::{Incarnation, Kind, NodeId};
 use crate::base::time::Time;
 use crate::component::{
-    Context, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, Proof, Suspicion, Zones,
+    Answers, AnyCall, Call, Context, EndReason, Finding, Input, Inspection, Lane, Manifest, NetComponent, PeerChange,
+    Proof, Reply, Suspicion, To, Zones,
 };
 use crate::protocol::election::{LeaderElected, LeaderLost};
+use crate::protocol::request::{ComponentRoute, HandlerReply, Request};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,19 +35,29 @@ use std::time::Duration;
 pub const NAME: &str = "overview";
 /// Time for the local services to answer. The report must still arrive within its round.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(150);
+const REPORTS_TIMEOUT: Duration = Duration::from_millis(400);
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+/// A census without progress for this time is dropped. A large census continues after the answer, for later callers.
+const CENSUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Name of the request for an [`Overview`], which the gauges follow. With the parameter `copies_after`, the answer is a
+/// [`CopiesPage`].
+pub const REQUEST: &str = "nodewright.overview";
+/// Maximum number of callers that wait for one collection.
+const CALLERS_MAX: usize = 1024;
 
 pub type Cx<'a, 'b> = &'a mut Context<'b, ClusterMonitor>;
 /// Calls a local service with the given deadline. The outcome must arrive as [`Signal::Fact`].
 pub type Probe = fn(Time, Cx<'_, '_>);
 /// Answers one caller at the end of a collection.
-pub(super) type Caller = Box<dyn FnOnce(&ClusterMonitor, &Overview, Cx<'_, '_>) + Send>;
+type Caller = Box<dyn FnOnce(&ClusterMonitor, &Overview, Cx<'_, '_>) + Send>;
 
 /// The calls to the file ring.
 #[derive(Copy, Clone)]
 pub struct FileSource {
     /// Reads a page of files, from a state that includes the log index. The outcome is [`Signal::Files`].
     pub list: fn(census: u64, after: Option<Bytes>, index: u64, members: BTreeSet<NodeId>, Cx<'_, '_>),
-    /// Lists a page of the local parts, behind a push. The outcome is [`Signal::Inventory`].
+    /// Lists a page of the local parts, starting after the push `after`. The outcome is [`Signal::Inventory`].
     pub inventory: fn(InventoryRequest, after: Option<(Incarnation, u64)>, Cx<'_, '_>),
 }
 
@@ -116,26 +132,26 @@ struct Probing {
 /// The component that collects overviews. See [the module](super).
 #[derive(Default)]
 pub struct ClusterMonitor {
-    pub(super) config: Config,
+    config: Config,
     /// The fields of the own report that need no measurement.
     identity: NodeReport,
     started: Time,
     log_leader: Option<NodeId>,
     probing: Option<Probing>,
     pinged_at: Option<Time>,
-    pub(super) contacts: Contacts,
-    pub(super) proofs: Proofs,
-    pub(super) history: History,
-    pub(super) callers: Vec<Caller>,
-    pub(super) round: Round,
+    contacts: Contacts,
+    proofs: Proofs,
+    history: History,
+    callers: Vec<Caller>,
+    round: Round,
     /// The running census, and the latest complete census.
-    pub(super) counting: Option<Census>,
-    pub(super) census: Option<Census>,
+    counting: Option<Census>,
+    census: Option<Census>,
     /// The situation and the nodes of the latest verdict, and the start of that situation.
-    pub(super) situation: Option<(Situation, Vec<String>, Time)>,
-    pub(super) messages_sent: u64,
+    situation: Option<(Situation, Vec<String>, Time)>,
+    messages_sent: u64,
     /// The gauges of the nodes that have answered in the last collection.
-    pub(super) gauges: Vec<NodeGauges>,
+    gauges: Vec<NodeGauges>,
 }
 
 impl ClusterMonitor {
@@ -143,22 +159,22 @@ impl ClusterMonitor {
         ClusterMonitor { config, ..ClusterMonitor::default() }
     }
 
-    pub(super) fn wall_ms(&self, now: Time) -> u64 {
+    fn wall_ms(&self, now: Time) -> u64 {
         self.config.host.as_ref().map_or(elapsed_ms(Time::ZERO, now), |host| host.wall_ms())
     }
 
-    pub(super) fn note(&mut self, health: Health, text: String, now: Time) {
+    fn note(&mut self, health: Health, text: String, now: Time) {
         self.history.add_event(TimelineEvent { at_ms: self.wall_ms(now), health, text });
     }
 
-    pub(super) fn update_contacts(&mut self, cx: Cx<'_, '_>) {
+    fn update_contacts(&mut self, cx: Cx<'_, '_>) {
         for (health, text) in self.contacts.update(cx) {
             self.note(health, text, cx.now());
         }
     }
 
     /// Measures the round trips to all peers, at most once in two seconds.
-    pub(super) fn ping(&mut self, cx: Cx<'_, '_>) {
+    fn ping(&mut self, cx: Cx<'_, '_>) {
         if self.pinged_at.is_none_or(|at| elapsed_ms(at, cx.now()) >= 2000) {
             self.pinged_at = Some(cx.now());
             for node in self.contacts.heard() {
@@ -168,7 +184,7 @@ impl ClusterMonitor {
     }
 
     /// Queries the local services. All askers share a running query.
-    pub(super) fn probe(&mut self, asker: Option<(Route, u64)>, cx: Cx<'_, '_>) {
+    fn probe(&mut self, asker: Option<(Route, u64)>, cx: Cx<'_, '_>) {
         let probes = &self.config.sources.probes;
         let probing = self.probing.get_or_insert_with(|| {
             let deadline = cx.now() + PROBE_TIMEOUT;
@@ -321,6 +337,224 @@ impl ClusterMonitor {
         self.census.take_if(|census| census.is_expired(cx.now()));
         self.probe(None, cx);
     }
+
+    /// Adds a caller to the running collection, or starts a collection.
+    fn collect(&mut self, caller: Caller, cx: Cx<'_, '_>) {
+        self.callers.push(caller);
+        if self.callers.len() == 1 {
+            self.round.start(cx.rng().u64(..));
+            cx.set_timer(Timer::AskAgain, ASK_AGAIN_AFTER);
+            cx.set_timer(Timer::Reports, REPORTS_TIMEOUT);
+            cx.set_timer(Timer::Answer, ANSWER_TIMEOUT);
+        }
+    }
+
+    fn advance(&mut self, cx: Cx<'_, '_>) {
+        if cx.has_timer(&Timer::Reports) {
+            let (me, mut heard) = (cx.me().node, self.contacts.heard());
+            heard.push(me);
+            for route in self.round.open_routes(me, &heard) {
+                if self.round.ask_once(route) {
+                    self.send(route, Content::AskReport { round: self.round.id }, cx);
+                }
+            }
+            if self.round.open_routes(me, &heard).is_empty() {
+                self.finish_round(cx);
+            }
+        }
+        if !self.callers.is_empty() && !cx.has_timer(&Timer::Reports) && self.counting.is_none() {
+            self.answer_callers(cx);
+        }
+    }
+
+    /// Returns the incarnations of the ring members that have answered.
+    fn ring_nodes(&self) -> BTreeMap<NodeId, u64> {
+        let members = self.round.fresh().filter(|received| received.report.services.ring.is_some());
+        members.map(|received| (received.route.node, received.report.incarnation)).collect()
+    }
+
+    /// Ends the wait for reports, and starts a census if necessary.
+    fn finish_round(&mut self, cx: Cx<'_, '_>) {
+        cx.cancel_timer(&Timer::AskAgain);
+        cx.cancel_timer(&Timer::Reports);
+        let nodes = self.ring_nodes();
+        self.counting.take_if(|census| census.nodes != nodes);
+        self.census.take_if(|census| !census.covers(&nodes) || census.is_expired(cx.now()));
+        if self.counting.is_none() && self.census.as_ref().is_none_or(|census| census.is_due(cx.now())) {
+            let routes = self.round.fresh().map(|received| received.route);
+            let awaited = routes.filter(|route| nodes.contains_key(&route.node)).collect();
+            self.counting = Some(Census::new(self.round.id, cx.now(), nodes, awaited));
+            self.list_files(self.round.id, None, cx);
+        }
+    }
+
+    fn list_files(&mut self, census: u64, after: Option<Bytes>, cx: Cx<'_, '_>) {
+        let ring = self.round.reports.get(&cx.me().node).and_then(|own| own.report.services.ring.as_ref());
+        let (Some(source), Some(ring)) = (self.config.sources.files, ring) else {
+            self.counting = None;
+            return;
+        };
+        // Read at the highest log index that any node reports. A replica that is behind would omit files, and stopping
+        // a node would wrongly seem safe.
+        let logs = self.round.fresh().filter_map(|received| received.report.services.log.as_ref());
+        (source.list)(census, after, logs.map(|log| log.applied).max().unwrap_or(0), ring.members.clone(), cx);
+        cx.set_timer(Timer::Census, CENSUS_TIMEOUT);
+    }
+
+    fn files_listed(&mut self, id: u64, page: Option<FileList>, cx: Cx<'_, '_>) {
+        let Some(census) = self.counting.as_mut().filter(|census| census.id == id) else { return };
+        let Some(FileList { files, next }) = page else {
+            self.counting = None;
+            return;
+        };
+        census.add_files(files);
+        if next.is_some() {
+            return self.list_files(id, next, cx);
+        }
+        for route in census.awaited.clone() {
+            self.send(route, Content::AskInventory { census: id }, cx);
+        }
+    }
+
+    /// Sends a page of the local parts, and reads the next one.
+    fn send_inventory(&mut self, request: InventoryRequest, page: InventoryPage, cx: Cx<'_, '_>) {
+        let InventoryPage { parts, next } = page;
+        self.send(request.asker, Content::Inventory { census: request.census, parts, more: next.is_some() }, cx);
+        if let (Some(source), Some(_)) = (self.config.sources.files, next) {
+            (source.inventory)(request, next, cx);
+        }
+    }
+
+    fn survey(&self, cx: Cx<'_, '_>) -> Survey<'_> {
+        Survey::new(cx.me().node, cx.now(), &self.config.has, &self.round)
+    }
+
+    fn answer_callers(&mut self, cx: Cx<'_, '_>) {
+        cx.cancel_timer(&Timer::Answer);
+        // The failure detector may have suspected a node during the wait.
+        self.update_contacts(cx);
+        if let Some(own) = self.round.reports.get_mut(&cx.me().node) {
+            own.report.contacts = self.contacts.report();
+            own.report.steady_ms = own.report.steady_ms.min(elapsed_ms(self.contacts.changed_at, cx.now()));
+        }
+        let survey = self.survey(cx);
+        let mut overview = describe::overview(&survey, self.census.as_ref().map(|it| it.tally(&survey)).as_ref());
+        overview.verdict.for_ms = self.follow_verdict(&overview.verdict, cx.now());
+        overview.at_ms = self.wall_ms(cx.now());
+        overview.events = self.history.events.iter().cloned().collect();
+        overview.components = self.config.host.as_ref().map(|host| host.components()).unwrap_or_default();
+        overview.nodes.iter().for_each(|node| self.history.add_state(&node.name, node.health));
+        let reports = self.round.fresh().map(|received| &received.report);
+        let gauges = reports
+            .flat_map(|it| it.gauges.iter().map(|gauges| NodeGauges { node: it.name.clone(), gauges: gauges.clone() }));
+        self.gauges = gauges.collect();
+        self.gauges.sort_by_cached_key(|it| (it.gauges.kind.clone(), it.gauges.name.clone(), it.node.clone()));
+        for caller in std::mem::take(&mut self.callers) {
+            caller(self, &overview, cx);
+        }
+    }
+
+    /// Adds a changed verdict to the timeline. Returns the duration of the situation.
+    fn follow_verdict(&mut self, verdict: &ClusterVerdict, now: Time) -> u64 {
+        use Situation::{Alone, MajorityLost, NodesDown, OneWay, TwoParts, Unanswered, Well};
+        // Nodes watch their links even without callers, so they know when a situation that concerns links has begun.
+        // Other situations are dated from the first collection that shows them.
+        let is_about_links = matches!(verdict.situation, Alone | MajorityLost | NodesDown | OneWay | TwoParts | Well);
+        let steady_ms = self.round.fresh().map(|received| received.report.steady_ms).min().filter(|_| is_about_links);
+        let since = match &self.situation {
+            // A slow answer is no change of the cluster.
+            _ if verdict.situation == Unanswered => return 0,
+            Some((situation, nodes, since)) if (*situation, nodes) == (verdict.situation, &verdict.nodes) => *since,
+            None if is_about_links => Time::ZERO,
+            _ => {
+                self.note(verdict.health, verdict.headline.trim_end_matches('.').into(), now);
+                if is_about_links && verdict.situation < Alone { Time::ZERO } else { now }
+            }
+        };
+        self.situation = Some((verdict.situation, verdict.nodes.clone(), since));
+        elapsed_ms(since, now).min(steady_ms.unwrap_or(u64::MAX))
+    }
+
+    fn send(&mut self, route: Route, content: Content, cx: Cx<'_, '_>) {
+        let message = Message { from: cx.me().node, to: route.node, content };
+        match route.through.unwrap_or(route.node) {
+            next if next == cx.me().node => self.receive(next, message, cx),
+            next => self.transmit(next, &message, cx),
+        }
+    }
+
+    fn transmit(&mut self, next: NodeId, message: &Message, cx: Cx<'_, '_>) {
+        let Some(peer) = cx.members().get(next).filter(|peer| peer.connected) else { return };
+        let lane = match message.content {
+            Content::AskInventory { .. } => Lane::Control,
+            Content::Inventory { .. } => Lane::Data,
+            // Requests for a silent node must not pile up in the link.
+            _ => Lane::Probe,
+        };
+        self.messages_sent += 1;
+        let body = if let Content::Report { report, .. } = &message.content { report.body() } else { Vec::new() };
+        cx.send_with(To::Incarnation(peer.incarnation), lane, message, &body);
+    }
+
+    fn receive(&mut self, sender: NodeId, message: Message, cx: Cx<'_, '_>) {
+        let back = Route { node: message.from, through: (sender != message.from).then_some(sender) };
+        if message.to != cx.me().node {
+            // A message is forwarded at most once, so it cannot circle.
+            if back.through.is_none() {
+                self.transmit(message.to, &message, cx);
+            }
+            return;
+        }
+        match message.content {
+            Content::Ping(sent) => self.send(back, Content::Pong(sent), cx),
+            Content::Pong(sent) => self.contacts.measured(sender, cx.now().since(sent)),
+            Content::AskReport { round } => {
+                self.ping(cx);
+                self.probe(Some((back, round)), cx);
+            }
+            // The census covers only the nodes that have answered during the round.
+            Content::Report { round, report } if round == self.round.id && cx.has_timer(&Timer::Reports) => {
+                self.round.receive(back, *report, cx.now());
+            }
+            Content::Report { .. } => {}
+            Content::AskInventory { census } => {
+                if let Some(source) = self.config.sources.files {
+                    (source.inventory)(InventoryRequest { asker: back, census }, None, cx);
+                }
+            }
+            Content::Inventory { census: id, parts, more } => {
+                let Some(census) = self.counting.as_mut().filter(|census| census.id == id) else { return };
+                census.add_inventory(back.node, parts, more);
+                if census.awaited.is_empty() {
+                    self.census = self.counting.take();
+                } else {
+                    cx.set_timer(Timer::Census, CENSUS_TIMEOUT);
+                }
+            }
+        }
+    }
+
+    fn after_collection<Q: Call<Error = CallError>>(
+        &mut self,
+        reply: Reply<Q>,
+        cx: Cx<'_, '_>,
+        answer: impl FnOnce(&Self, &Overview, Cx<'_, '_>) -> Result<Q::Reply, CallError> + Send + 'static,
+    ) {
+        if self.callers.len() >= CALLERS_MAX {
+            return reply.send(Err(CallError::Refused("too many callers wait for the overview: try again".into())), cx);
+        }
+        self.collect(Box::new(move |monitor, overview, cx| reply.send(answer(monitor, overview, cx), cx)), cx);
+    }
+
+    fn copies(&self, after: &str, limit: usize, cx: Cx<'_, '_>) -> Result<CopiesPage, CallError> {
+        match &self.census {
+            Some(census) => Ok(census.page(after, limit, &self.survey(cx))),
+            None if self.config.has.files => {
+                Err(CallError::Refused("the copies are not counted yet: try again".into()))
+            }
+            None => Ok(CopiesPage::default()),
+        }
+    }
 }
 
 impl NetComponent for ClusterMonitor {
@@ -386,5 +620,101 @@ impl NetComponent for ClusterMonitor {
 
     fn inspect(&self, into: &mut Inspection) {
         into.row("messages sent", self.messages_sent);
+    }
+}
+
+/// Collects the state of all nodes.
+pub struct ReadOverview;
+
+/// Reads the gauges of the last collection.
+pub struct ReadGauges;
+
+/// Describes a failure for which clients should avoid this node: its log fails, or a service fails that works on
+/// another node.
+pub struct ReadOwnFailure;
+
+/// Reads the local samples.
+pub struct ReadHistory(pub HistorySpan);
+
+/// Lists the copies of the files whose names follow `after`.
+pub struct ReadCopies {
+    pub after: String,
+    pub limit: usize,
+}
+
+struct ClientRequest(Request);
+
+/// Returns the route for [`REQUEST`].
+pub fn route() -> ComponentRoute {
+    ComponentRoute { component: Kind::of(NAME), wrap: |request| AnyCall::new(ClientRequest(request)) }
+}
+
+macro_rules! calls {
+    ($($call:ty => $reply:ty),*) => {$(
+        impl Call for $call {
+            type To = ClusterMonitor;
+            type Reply = $reply;
+            type Error = CallError;
+        }
+    )*};
+}
+
+calls!(ReadOverview => Overview, ReadHistory => ClusterHistory, ReadCopies => CopiesPage, ClientRequest => HandlerReply);
+calls!(ReadGauges => Vec<NodeGauges>, ReadOwnFailure => Option<String>);
+
+impl Answers<ReadOverview> for ClusterMonitor {
+    fn answer(&mut self, _: ReadOverview, reply: Reply<ReadOverview>, cx: Cx<'_, '_>) {
+        self.after_collection(reply, cx, |_, overview, _| Ok(overview.clone()));
+    }
+}
+
+impl Answers<ReadOwnFailure> for ClusterMonitor {
+    fn answer(&mut self, _: ReadOwnFailure, reply: Reply<ReadOwnFailure>, cx: Cx<'_, '_>) {
+        let mut failures = self.proofs.report(cx.now());
+        failures.retain(|proof| proof.finding == Finding::Fails);
+        if failures.is_empty() {
+            return reply.send(Ok(None), cx);
+        }
+        self.after_collection(reply, cx, move |monitor, _, cx| {
+            let survey = monitor.survey(cx);
+            let counts = |it: &&Proof| it.service == Proof::LOG || survey.all().any(|node| node.serves(&it.service));
+            Ok(failures
+                .iter()
+                .find(counts)
+                .map(|it| format!("its {} fails: {}. {}", it.service, it.cause, it.next_step)))
+        });
+    }
+}
+
+impl Answers<ReadCopies> for ClusterMonitor {
+    fn answer(&mut self, ReadCopies { after, limit }: ReadCopies, reply: Reply<ReadCopies>, cx: Cx<'_, '_>) {
+        self.after_collection(reply, cx, move |monitor, _, cx| monitor.copies(&after, limit, cx));
+    }
+}
+
+impl Answers<ReadGauges> for ClusterMonitor {
+    fn answer(&mut self, _: ReadGauges, reply: Reply<ReadGauges>, cx: Cx<'_, '_>) {
+        reply.send(Ok(self.gauges.clone()), cx);
+    }
+}
+
+impl Answers<ReadHistory> for ClusterMonitor {
+    fn answer(&mut self, ReadHistory(span): ReadHistory, reply: Reply<ReadHistory>, cx: Cx<'_, '_>) {
+        let start_ms = self.wall_ms(cx.now()).saturating_sub(elapsed_ms(Time::ZERO, cx.now()));
+        // Whole seconds keep the time of a point the same in each answer.
+        reply.send(Ok(self.history.read(span, start_ms / 1000 * 1000)), cx);
+    }
+}
+
+impl Answers<ClientRequest> for ClusterMonitor {
+    fn answer(&mut self, ClientRequest(request): ClientRequest, reply: Reply<ClientRequest>, cx: Cx<'_, '_>) {
+        let after = request.param("copies_after").map(String::from);
+        self.after_collection(reply, cx, move |monitor, overview, cx| {
+            let encoded = match after {
+                Some(after) => postcard::to_vec(&monitor.copies(&after, usize::MAX, cx)?),
+                None => postcard::to_vec(&(overview, &monitor.gauges)),
+            };
+            encoded.map(|bytes| HandlerReply::Done(bytes.into())).map_err(|error| CallError::Failed(error.to_string()))
+        });
     }
 }

@@ -2,7 +2,7 @@
 
 use super::census::FileTally;
 use super::report::Shortage;
-use super::survey::{Standing, Survey, SurveyedNode, name_order};
+use super::survey::{Reachability, Survey, SurveyedNode, name_order};
 use super::values::{
     CollectionOverview, DocumentsOverview, FilesOverview, Health, Hearing, NodeOverview, Overview, RepairProgress,
     TaskCounts, TasksOverview,
@@ -59,12 +59,12 @@ fn node_row<'a>(survey: &Survey<'a>, node: &SurveyedNode<'a>) -> NodeOverview {
 fn node_state<'a>(survey: &Survey<'a>, node: &SurveyedNode<'a>) -> (Health, &'static str, String) {
     let silence = || survey.silent_ms(node).map_or("never heard".into(), |ms| format!("for {}", duration(ms)));
     let deaf = survey.names(&|other| other.misses(node));
-    let (health, state) = match node.standing {
-        Standing::Gone if !survey.is_heard(node) => {
+    let (health, state) = match node.reachability {
+        Reachability::Gone if !survey.is_heard(node) => {
             return (Health::Down, if survey.fell_silent(node) { "Silent" } else { "Down" }, silence());
         }
-        Standing::PartlyLinked if deaf.is_empty() => (Health::Look, "Hears only some"),
-        Standing::Gone | Standing::PartlyLinked => {
+        Reachability::PartlyLinked if deaf.is_empty() => (Health::Look, "Hears only some"),
+        Reachability::Gone | Reachability::PartlyLinked => {
             return (Health::Look, "Suspected", format!("by {}", list(&deaf, "and")));
         }
         _ if node.is_disabled() => (Health::Look, "Disabled"),

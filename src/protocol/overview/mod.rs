@@ -15,32 +15,31 @@
 //! |---|---|
 //! | `values` `gauges` | the results; the numbers that other components publish |
 //! | `report` | the facts that nodes exchange |
-//! | `component` `calls` | inputs and callers |
-//! | `collect` `round` `census` | the steps of a collection; the reports; the copies of files |
-//! | `contacts` `proofs` `history` | local observations: peers, services, the timeline, samples |
-//! | `survey` | all reports together: who runs, who votes, who reaches whom |
+//! | `component` | inputs, calls, and the steps of a collection |
+//! | `census` | counts the copies of files |
+//! | `local_view` `history` | local observations: peers and services; the timeline and samples |
+//! | `survey` | the reports of one round: who runs, who votes, who reaches whom |
+//! | `states` | the interface for states that a page lists |
 //! | `stop` `verdict` `describe` | pure functions from a survey to the results |
 
-mod calls;
 mod census;
-mod collect;
 mod component;
-mod contacts;
 mod describe;
 mod gauges;
 mod history;
-mod proofs;
+mod local_view;
 mod report;
-mod round;
 mod states;
 mod stop;
 mod survey;
 mod values;
 mod verdict;
 
-pub use calls::{REQUEST, ReadCopies, ReadGauges, ReadHistory, ReadOverview, ReadOwnFailure, route};
 pub use census::{FileList, ListedFile};
-pub use component::{ClusterMonitor, Config, Cx, FileSource, Host, NAME, Probe, Signal, Sources};
+pub use component::{
+    ClusterMonitor, Config, Cx, FileSource, Host, NAME, Probe, REQUEST, ReadCopies, ReadGauges, ReadHistory,
+    ReadOverview, ReadOwnFailure, Signal, Sources, route,
+};
 pub use gauges::{GaugeTable, Gauges, NodeGauges};
 pub use report::{BudgetUse, Fact, InventoryPage, InventoryRequest, LinkFacts, LogFacts, RingFacts, Shortage};
 pub use states::{PageAccess, StateSource};

@@ -11,7 +11,7 @@
 
 use super::census::FileTally;
 use super::report::Shortage;
-use super::survey::{Standing, Survey, SurveyedNode};
+use super::survey::{Reachability, Survey, SurveyedNode};
 use super::values::{MayStop, StopAdvice};
 use crate::base::id::NodeId;
 use crate::base::words::{counted, form, list, sentences};
@@ -44,7 +44,8 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
     let remaining = survey.all().filter(stays).filter(|other| can_acknowledge(other)).count();
     let writes_stop = remaining < needed;
     // While a node with a new disk replaces its old replica, writes also need a majority of the old voters.
-    let joining = survey.names(&|other| survey.awaits_seat(other) && !planted!(survey.has.mutant, OldVotersIgnored));
+    let joining =
+        survey.names(&|other| survey.awaits_vote_from_log(other) && !planted!(survey.has.mutant, OldVotersIgnored));
     let needs_joiners = node.votes && !joining.is_empty() && 2 * remaining <= survey.voters + joining.len();
     let dependence = files.and_then(|files| files.depend_on.get(&node.id).copied());
     let dependence = dependence.filter(|_| !planted!(survey.has.mutant, FilesIgnored)).unwrap_or_default();
@@ -53,7 +54,7 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
     let lost = counted(dependence.files, "file");
     let ring = survey.nodes.get(&survey.me).and_then(|me| me.report()?.services.ring.as_ref());
     let has_left_ring = node.is_disabled() || ring.is_some_and(|ring| !ring.members.contains(&node.id));
-    let unsteady = survey.names(&|other| other.id != node.id && other.standing == Standing::PartlyLinked);
+    let unsteady = survey.names(&|other| other.id != node.id && other.reachability == Reachability::PartlyLinked);
     let (answer, note) = if !survey.has_majority() {
         (MayStop::No, "Writes need more nodes, not fewer.".into())
     } else if writes_stop {
@@ -61,7 +62,7 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
     } else if survey.has.files && files.is_none() {
         (MayStop::Unknown, "The copies are not counted yet.".into())
     } else if has_left_ring && files.is_some_and(|files| files.counts.unreadable_files > 0) {
-        // The count ignores its copies, but a repair fetches them.
+        // The count ignores the copies on a node that has left the ring, but a repair can still fetch them.
         (MayStop::NotYet, "It may have the last copies of files that cannot be read.".into())
     } else if dependence.is_lasting {
         (MayStop::No, format!("{lost} would have no copy within reach."))
@@ -92,17 +93,18 @@ pub(super) fn unproven(node: &SurveyedNode<'_>) -> Option<String> {
 
 /// Returns whether the service of this proof works now, and may not without `node`.
 fn ends_with(node: &SurveyedNode<'_>, proof: &Proof, survey: &Survey<'_>) -> bool {
-    let others = || survey.all().filter(|other| other.id != node.id && other.standing == Standing::Linked);
+    let others = || survey.all().filter(|other| other.id != node.id && other.reachability == Reachability::Linked);
     let serving = others().filter(|other| other.serves(&proof.service)).count();
     let failing = others().filter(|other| other.finding(&proof.service) == Some(Finding::Fails)).count();
-    // The votes decide about the log. Another service may need a majority of its own, as a state machine does.
+    // Whether the log survives was decided from the votes. Another service may need a majority of its own, as a state
+    // machine does.
     proof.serves() && proof.service != Proof::LOG && (proof.needs_node || serving <= failing + failing.min(1))
 }
 
 /// Returns whether fewer than two of the ring's `members` have room without `node`, because another one is full.
 fn has_last_room(node: &SurveyedNode<'_>, members: &BTreeSet<NodeId>, survey: &Survey<'_>) -> bool {
     let is_full = |it: &&SurveyedNode<'_>| it.report().is_some_and(|it| it.shortage == Some(Shortage::DiskFull));
-    let linked = survey.all().filter(|it| members.contains(&it.id) && it.standing == Standing::Linked);
+    let linked = survey.all().filter(|it| members.contains(&it.id) && it.reachability == Reachability::Linked);
     let (full, others): (Vec<_>, Vec<_>) = linked.partition(is_full);
     !full.is_empty() && others.len() <= 2 && others.iter().any(|it| it.id == node.id)
 }
@@ -111,7 +113,10 @@ fn can_acknowledge(node: &SurveyedNode<'_>) -> bool {
     let free_bytes = node.report().and_then(|report| report.machine.disk_free_bytes);
     let has_room = free_bytes.is_none_or(|free| free >= VOTER_FREE_BYTES_MIN);
     let log_works = node.log().is_none_or(|log| log.disabled.is_none() && !log.voters.is_empty() && has_room);
-    node.votes && node.standing == Standing::Linked && log_works && node.finding(Proof::LOG) != Some(Finding::Fails)
+    node.votes
+        && node.reachability == Reachability::Linked
+        && log_works
+        && node.finding(Proof::LOG) != Some(Finding::Fails)
 }
 
 fn stopped_services(survey: &Survey<'_>) -> String {

@@ -1,8 +1,7 @@
-//! Combines the reports of one round: which nodes exist, run, vote and reach each other.
+//! One round of reports from all nodes, and what they show together: which nodes exist, run, vote and reach each other.
 
 use super::NODES_MAX;
-use super::report::{BudgetUse, Contact, LogFacts, NodeReport};
-use super::round::{Received, Round};
+use super::report::{BudgetUse, Contact, LogFacts, NodeReport, Route};
 use super::values::RepairProgress;
 use crate::base::error::texts::Cause;
 use crate::base::id::NodeId;
@@ -10,7 +9,7 @@ use crate::base::time::Time;
 use crate::component::{Finding, Proof, Zones};
 #[cfg(feature = "replicated_log")]
 use crate::protocol::replicated_log::VOTERS_MAX;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Without the log, no joined node ever gets a vote.
 #[cfg(not(feature = "replicated_log"))]
@@ -20,8 +19,9 @@ fn has_free_vote(voters: usize) -> bool {
     (0..VOTERS_MAX).contains(&voters)
 }
 
+/// How well the other nodes can reach a node.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum Standing {
+pub(super) enum Reachability {
     /// The node has answered. All nodes of this kind receive each other's messages.
     Linked,
     /// The node has answered, but has broken links.
@@ -35,7 +35,7 @@ pub(super) enum Standing {
 pub(super) struct SurveyedNode<'a> {
     pub id: NodeId,
     pub name: String,
-    pub standing: Standing,
+    pub reachability: Reachability,
     pub votes: bool,
     /// The latest report, of any age.
     pub received: Option<&'a Received>,
@@ -67,14 +67,14 @@ impl<'a> SurveyedNode<'a> {
     }
 
     pub fn is_gone(&self) -> bool {
-        self.standing == Standing::Gone
+        self.reachability == Reachability::Gone
     }
 
     /// Returns whether the node seems to run, but the node or one of its services has not answered.
     pub fn is_unknown(&self) -> bool {
         let lacks_answers = self.report().is_some_and(|report| report.services.missing > 0);
         // The services of a disabled replica cannot answer, and the reason is known.
-        self.standing == Standing::Unanswered || lacks_answers && !self.is_disabled()
+        self.reachability == Reachability::Unanswered || lacks_answers && !self.is_disabled()
     }
 
     /// Lists the proofs of this round. Those of a disabled replica would only repeat that fact.
@@ -167,7 +167,8 @@ impl<'a> Survey<'a> {
             }
         }
         let own = round.reports.get(&self.me).map(|own| &own.report.services);
-        // While a vote is free, a learner that is down is a missing voter, as after a replacement that has failed.
+        // While the log has fewer voters than it wants, a learner that is down counts as a missing voter. This happens
+        // when the replacement of a node has failed.
         let learners = own.and_then(|own| own.log.as_ref()).filter(|_| has_free_vote(self.voters));
         let awaited: &[NodeId] = learners.map_or(&[], |log| &log.learners);
         for id in seats.unwrap_or_default().iter().map(|(id, _)| id).chain(awaited) {
@@ -176,7 +177,8 @@ impl<'a> Survey<'a> {
         }
         for (id, (name, is_configured, runs)) in known {
             let received = round.reports.get(&id);
-            let mut node = SurveyedNode { id, name, standing: Standing::Linked, votes: is_configured, received };
+            let mut node =
+                SurveyedNode { id, name, reachability: Reachability::Linked, votes: is_configured, received };
             if let Some(seats) = seats {
                 // A replica that is still loading has no id yet.
                 let replica = node.log().map(|log| log.replica).filter(|replica| *replica != 0);
@@ -192,25 +194,25 @@ impl<'a> Survey<'a> {
         let silent = self.all().filter(|node| node.report().is_none());
         let is_gone = |node| !self.is_heard(node) || self.all().any(|other| other.misses(node));
         for (id, is_gone) in silent.map(|node| (node.id, is_gone(node))).collect::<Vec<_>>() {
-            self.set_standing(id, if is_gone { Standing::Gone } else { Standing::Unanswered });
+            self.set_reachability(id, if is_gone { Reachability::Gone } else { Reachability::Unanswered });
         }
     }
 
     /// Removes the node with the most broken links from the linked nodes, until all remaining links work.
     fn find_broken_links(&mut self) {
         loop {
-            let linked = || self.all().filter(|node| node.standing == Standing::Linked);
+            let linked = || self.all().filter(|node| node.reachability == Reachability::Linked);
             let faults = linked().map(|node| {
                 let broken = linked().filter(|other| other.misses(node) || node.misses(other)).count();
                 (broken, linked().filter(|other| other.misses(node)).count(), node.id != self.me, node.id)
             });
             let Some((1.., _, _, worst)) = faults.max() else { return };
-            self.set_standing(worst, Standing::PartlyLinked);
+            self.set_reachability(worst, Reachability::PartlyLinked);
         }
     }
 
-    fn set_standing(&mut self, id: NodeId, standing: Standing) {
-        self.nodes.entry(id).and_modify(|node| node.standing = standing);
+    fn set_reachability(&mut self, id: NodeId, reachability: Reachability) {
+        self.nodes.entry(id).and_modify(|node| node.reachability = reachability);
     }
 
     pub fn all(&self) -> impl Iterator<Item = &SurveyedNode<'a>> {
@@ -287,7 +289,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns whether the log is about to make this node a voter. The voters may be changing right now.
-    pub fn awaits_seat(&self, node: &SurveyedNode<'a>) -> bool {
+    pub fn awaits_vote_from_log(&self, node: &SurveyedNode<'a>) -> bool {
         !node.votes && node.log().is_some() && !node.is_disabled() && has_free_vote(self.voters)
     }
 
@@ -302,4 +304,68 @@ impl<'a> Survey<'a> {
 pub(super) fn name_order(name: &str) -> (Option<usize>, &str, usize, &str) {
     let letters = ["alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta", "theta", "iota"];
     (letters.iter().position(|letter| *letter == name), name.trim_end_matches(char::is_numeric), name.len(), name)
+}
+
+pub(super) struct Received {
+    pub report: NodeReport,
+    pub route: Route,
+    pub at: Time,
+    /// The report belongs to the latest round.
+    pub is_fresh: bool,
+}
+
+/// Collects one report from each node, and remembers the last report of silent nodes.
+#[derive(Default)]
+pub(super) struct Round {
+    pub id: u64,
+    pub reports: BTreeMap<NodeId, Received>,
+    asked: BTreeSet<Route>,
+    /// Direct requests have had enough time.
+    is_late: bool,
+}
+
+impl Round {
+    pub fn start(&mut self, id: u64) {
+        if self.reports.len() >= NODES_MAX {
+            self.reports.retain(|_, received| received.is_fresh);
+        }
+        self.reports.values_mut().for_each(|received| received.is_fresh = false);
+        self.asked.clear();
+        (self.id, self.is_late) = (id, false);
+    }
+
+    /// Allows all routes again, because requests and reports may be lost.
+    pub fn retry(&mut self) {
+        self.asked.clear();
+        self.is_late = true;
+    }
+
+    pub fn receive(&mut self, route: Route, report: NodeReport, at: Time) {
+        if self.reports.len() < NODES_MAX || self.reports.contains_key(&route.node) {
+            self.reports.insert(route.node, Received { report, route, at, is_fresh: true });
+        }
+    }
+
+    pub fn fresh(&self) -> impl Iterator<Item = &Received> {
+        self.reports.values().filter(|received| received.is_fresh)
+    }
+
+    /// Returns the routes to all nodes that seem to run, but have not answered. `heard` includes this node.
+    pub fn open_routes(&self, me: NodeId, heard: &[NodeId]) -> Vec<Route> {
+        let mut routes: Vec<_> = heard.iter().copied().map(Route::direct).collect();
+        for relay in self.fresh().filter(|relay| relay.route.node != me && relay.route.through.is_none()) {
+            for (node, contact) in &relay.report.contacts {
+                if contact.is_heard && *node != me && (self.is_late || !heard.contains(node)) {
+                    routes.push(Route { node: *node, through: Some(relay.route.node) });
+                }
+            }
+        }
+        routes.retain(|route| self.reports.get(&route.node).is_none_or(|received| !received.is_fresh));
+        routes
+    }
+
+    /// Returns whether the route still needs a request.
+    pub fn ask_once(&mut self, route: Route) -> bool {
+        self.asked.insert(route)
+    }
 }

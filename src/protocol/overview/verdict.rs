@@ -3,7 +3,7 @@
 use super::census::FileTally;
 use super::report::Shortage;
 use super::stop::{unproven, writes};
-use super::survey::{Standing, Survey, SurveyedNode};
+use super::survey::{Reachability, Survey, SurveyedNode};
 use super::values::{ClusterVerdict, Health, MayStop, NodeOverview, Situation};
 use crate::base::id::NodeId;
 use crate::base::words::{counted, duration, form, list, number, sentences, size, spelled};
@@ -186,7 +186,7 @@ impl Evidence<'_> {
 
     fn one_way(&self) -> Option<ClusterVerdict> {
         let node = self.survey.all().find(|node| {
-            node.standing == Standing::PartlyLinked || node.is_gone() && self.survey.is_heard_by_some(node)
+            node.reachability == Reachability::PartlyLinked || node.is_gone() && self.survey.is_heard_by_some(node)
         })?;
         let deaf = self.survey.names(&|other| other.misses(node));
         let unheard = self.survey.names(&|other| node.misses(other) && other.report().is_some());
@@ -230,7 +230,8 @@ impl Evidence<'_> {
         nodes.filter_map(|node| Some(&node.report()?.links.refusals[..])).find(|it| !it.is_empty()).unwrap_or_default()
     }
 
-    /// Adds the refusals to the texts about missing nodes. A refusal may also be that of a stranger.
+    /// Adds the refused handshakes to the texts about missing nodes. A refusal may also concern a node of another
+    /// cluster.
     fn or_refused(&self, reason: &str, action: &str) -> (String, String) {
         match self.refusals() {
             [] => (reason.into(), action.into()),
@@ -487,7 +488,7 @@ impl Evidence<'_> {
         if self.survey.all().filter_map(|node| node.report()).any(|report| report.services.writes_wait.is_some()) {
             return "Writes wait until the cluster level has risen, which needs all members. Reads go on.".into();
         }
-        let linked = || self.survey.all().filter(|node| node.votes && node.standing == Standing::Linked);
+        let linked = || self.survey.all().filter(|node| node.votes && node.reachability == Reachability::Linked);
         let stores = |node: &&SurveyedNode| !node.is_disabled() && node.finding(Proof::LOG) != Some(Finding::Fails);
         let answers = linked().filter(stores).count();
         let leader = self.survey.leader().filter(|_| self.survey.has.log).and_then(|id| self.survey.nodes.get(&id));

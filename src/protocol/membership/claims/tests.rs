@@ -14,7 +14,7 @@ type Sent = (Vec<Incarnation>, ClaimReport);
 /// Voters without detector, clock or restarts. An excluded voter goes on, as if it never heard of its end.
 struct Mesh {
     claims: Vec<Claims>,
-    ended: Vec<ExcludedSet>,
+    ended: Vec<EndedSet>,
     wanted: Vec<Vec<Incarnation>>,
     links: BTreeMap<(usize, usize), VecDeque<Sent>>,
     excluded: BTreeSet<Incarnation>,
@@ -24,7 +24,7 @@ impl Mesh {
     fn new(voters: usize) -> Self {
         Mesh {
             claims: (0..voters).map(|_| Claims::default()).collect(),
-            ended: (0..voters).map(|_| ExcludedSet::default()).collect(),
+            ended: (0..voters).map(|_| EndedSet::default()).collect(),
             wanted: vec![Vec::new(); voters],
             links: BTreeMap::new(),
             excluded: BTreeSet::new(),
