@@ -1,21 +1,33 @@
-//! Converts type-erased inputs into typed inputs. Message headers are decoded only here.
+//! The adapter between a driver and a component. It turns type-erased inputs into typed ones, holds calls back until
+//! the component is ready, and lets a model checker copy and compare components. Message headers are decoded only here.
 
-use super::call::OpenCalls;
+use super::call::{AnyCall, OpenCalls};
 use super::context::{Context, ContextState, shown};
-use super::effect::Outbox;
-use super::input::{Delivered, Input, StartInfo};
-use super::item::ErasedInput;
+use super::effect::{Erased, Outbox, ReplyTo, StreamId, Token};
+use super::input::{
+    Delivered, DeliveredBatch, DiskDone, Input, LoadSample, Progress, RequestNumber, StartInfo, StreamInput, Target,
+};
 use super::lost::Undecodable;
-use super::members::{Members, Suspicion};
-use super::parked::{self, ParkedCalls};
-use super::timers::NamedTimers;
+use super::members::{Members, PeerChange, Suspicion};
+use super::timers::{NamedTimers, TimerId};
 use super::{Manifest, NetComponent};
-use crate::base::codec::{Items, take_head};
+use crate::base::codec::{Batch, Items, take_head};
 use crate::base::encoding::from_compact;
 use crate::base::error::{CallError, Fault};
+use crate::base::event::AnyEvent;
 use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::base::time::Time;
-use std::collections::BTreeMap;
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{Hash, Hasher};
+use std::io;
+use std::ops::{Deref, DerefMut};
+use std::sync::{Mutex, PoisonError};
+
+/// The timer for the earliest deadline. Components number their timers from 0.
+pub(super) const PARKED_DEADLINE: TimerId = TimerId(u64::MAX);
+/// Maximum number of waiting calls. Further calls are answered with `NotReady` at once.
+const PARKED_MAX: usize = 4096;
 
 /// A component's state in human-readable form, as names and values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,15 +76,15 @@ pub trait AnyComponent: Send {
 
 /// Erases a component's types.
 pub struct Adapter<C: NetComponent> {
-    pub(super) component: C,
-    pub(super) manifest: Manifest,
-    pub(super) state: ContextState<C>,
-    pub(super) members: Members,
-    pub(super) me: Incarnation,
-    pub(super) malformed: u64,
-    pub(super) handled: u32,
-    pub(super) consumed: BTreeMap<Kind, u64>,
-    pub(super) parked: ParkedCalls,
+    component: C,
+    manifest: Manifest,
+    state: ContextState<C>,
+    members: Members,
+    me: Incarnation,
+    malformed: u64,
+    handled: u32,
+    consumed: BTreeMap<Kind, u64>,
+    parked: ParkedCalls,
 }
 
 impl<C: NetComponent> Adapter<C> {
@@ -119,7 +131,7 @@ impl<C: NetComponent> Adapter<C> {
         self.component.explain(message, &self.members)
     }
 
-    fn split(
+    fn with_context(
         &mut self,
         now: Time,
         out: &mut dyn Outbox,
@@ -138,7 +150,7 @@ impl<C: NetComponent> Adapter<C> {
         out: &mut dyn Outbox,
     ) -> Result<(), Fault> {
         let (name, mut malformed) = (self.manifest.name, 0);
-        let result = self.split(now, out, |component, cx, handled| {
+        let result = self.with_context(now, out, |component, cx, handled| {
             let (mut items, mut first_malformed) = (Items::new(&block), None);
             for (at, item) in items.by_ref() {
                 match take_head::<C::Message>(item) {
@@ -166,9 +178,7 @@ impl<C: NetComponent> Adapter<C> {
         self.malformed += malformed;
         result
     }
-}
 
-impl<C: NetComponent> Adapter<C> {
     /// Passes the parked calls to the component if it is ready now. Returns whether any call was passed.
     fn unpark(&mut self, now: Time, out: &mut dyn Outbox) -> bool {
         let mut any = false;
@@ -188,7 +198,7 @@ impl<C: NetComponent> Adapter<C> {
             ErasedInput::Messages { from, block } => return self.messages(from, block, now, out),
             ErasedInput::Delivered(delivered) => {
                 *self.consumed.entry(delivered.via).or_insert(0) += delivered.batch.run().len() as u64;
-                return self.split(now, out, |component, cx, handled| {
+                return self.with_context(now, out, |component, cx, handled| {
                     for (index, body) in delivered.batch.iter().enumerate() {
                         let id = MessageId { index: delivered.id.index + index as u32, ..delivered.id };
                         let delivered = Delivered {
@@ -206,7 +216,8 @@ impl<C: NetComponent> Adapter<C> {
             }
             ErasedInput::Started(start_info) => {
                 self.me = start_info.me;
-                return self.split(now, out, |component, cx, _| component.handle(Input::Started(&start_info), cx));
+                return self
+                    .with_context(now, out, |component, cx, _| component.handle(Input::Started(&start_info), cx));
             }
             ErasedInput::Event(event) => {
                 if let Some(suspicion) = event.get::<Suspicion>() {
@@ -215,11 +226,11 @@ impl<C: NetComponent> Adapter<C> {
                         return Ok(());
                     }
                 }
-                return self.split(now, out, |component, cx, _| component.handle(Input::Event(&event), cx));
+                return self.with_context(now, out, |component, cx, _| component.handle(Input::Event(&event), cx));
             }
             ErasedInput::Peer(change) => {
                 self.state.ended = self.members.apply(&change);
-                let result = self.split(now, out, |component, cx, _| component.handle(Input::Peer(&change), cx));
+                let result = self.with_context(now, out, |component, cx, _| component.handle(Input::Peer(&change), cx));
                 self.state.ended = None;
                 return result;
             }
@@ -233,7 +244,7 @@ impl<C: NetComponent> Adapter<C> {
                 call.open(&mut self.component, reply_to, deadline, &mut cx);
                 return Ok(());
             }
-            ErasedInput::Timer(parked::DEADLINE) => {
+            ErasedInput::Timer(PARKED_DEADLINE) => {
                 self.parked.expire(now, out);
                 return Ok(());
             }
@@ -280,7 +291,7 @@ impl<C: NetComponent> Adapter<C> {
                 Input::Stop
             }
         };
-        self.split(now, out, |component, cx, _| component.handle(input, cx))
+        self.with_context(now, out, |component, cx, _| component.handle(input, cx))
     }
 }
 
@@ -309,10 +320,10 @@ impl<C: NetComponent> AnyComponent for Adapter<C> {
         for (via, bytes) in std::mem::take(&mut self.consumed) {
             out.consumed(via, channel, bytes);
         }
-        self.split(now, out, |component, cx, _| component.flush(cx))?;
+        self.with_context(now, out, |component, cx, _| component.flush(cx))?;
         if self.unpark(now, out) {
             // The flush made the component ready, so flush the effects of the parked calls too.
-            self.split(now, out, |component, cx, _| component.flush(cx))?;
+            self.with_context(now, out, |component, cx, _| component.flush(cx))?;
         }
         Ok(())
     }
@@ -333,5 +344,315 @@ impl<C: NetComponent> std::fmt::Debug for Adapter<C> {
 impl From<StartInfo> for ErasedInput {
     fn from(start_info: StartInfo) -> Self {
         ErasedInput::Started(start_info)
+    }
+}
+
+/// A type-erased input. The [`Adapter`](super::Adapter) restores its types.
+#[derive(Debug)]
+pub enum ErasedInput {
+    /// See [`Input::Started`](super::Input::Started).
+    Started(StartInfo),
+    /// A block of messages from the same component on another node.
+    Messages {
+        /// The sender.
+        from: Incarnation,
+        /// The block: see [`crate::base::codec`].
+        block: Bytes,
+    },
+    /// See [`Input::Request`](super::Input::Request).
+    Request {
+        /// The requesting component.
+        from: Kind,
+        /// The receivers.
+        target: Target,
+        /// The messages.
+        batch: Batch,
+    },
+    /// A batch delivered on this component's channel.
+    Delivered(DeliveredBatch),
+    /// See [`Input::Progress`](super::Input::Progress).
+    Progress(Progress),
+    /// See [`Input::Event`](super::Input::Event).
+    Event(AnyEvent),
+    /// A timer has fired.
+    Timer(TimerId),
+    /// A [typed call](super::call).
+    Call {
+        /// The type-erased call.
+        call: AnyCall,
+        /// The receiver of the answer.
+        reply_to: ReplyTo,
+        /// The caller's deadline, in the node's time.
+        deadline: Time,
+    },
+    /// The answer to a call of this component, which becomes an
+    /// [`Input::Signal`](super::Input::Signal).
+    Reply {
+        /// The call's token.
+        token: Token,
+        /// The answer.
+        value: Result<Erased, CallError>,
+    },
+    /// A job is done.
+    Done {
+        /// The job's token.
+        token: Token,
+        /// The job's result; `None` if the job panicked.
+        done: Option<Erased>,
+    },
+    /// See [`Input::Disk`](super::Input::Disk).
+    Disk {
+        /// The operation's token.
+        token: Token,
+        /// Its result.
+        result: io::Result<DiskDone>,
+    },
+    /// See [`Input::Stream`](super::Input::Stream).
+    Stream {
+        /// The affected stream.
+        id: StreamId,
+        /// The stream event.
+        input: StreamInput,
+    },
+    /// See [`Input::Peer`](super::Input::Peer).
+    Peer(PeerChange),
+    /// See [`Input::Credit`](super::Input::Credit).
+    Credit {
+        /// The peer that acknowledged.
+        incarnation: Incarnation,
+        /// Number of bytes acknowledged.
+        bytes: u64,
+    },
+    /// See [`Input::Consumed`](super::Input::Consumed).
+    Consumed {
+        /// The channel.
+        channel: Kind,
+        /// Number of bytes handled.
+        bytes: u64,
+    },
+    /// See [`Input::Load`](super::Input::Load).
+    Load(LoadSample),
+    /// Requests the component's state in human-readable form. The answer is an
+    /// [`Inspection`](super::Inspection).
+    Inspect(ReplyTo),
+    /// Requests a description of a message's state. The answer is an
+    /// `Option<String>`.
+    Explain(MessageId, ReplyTo),
+    /// Requests the state of a broadcast from a delivery component. The answer is an
+    /// `Option<RequestState>`.
+    ExplainRequest(RequestNumber, ReplyTo),
+    /// See [`Input::Stop`](super::Input::Stop).
+    Stop,
+}
+
+/// Opens the answer to `Inspect`, `Explain` or `ExplainRequest`. `T` is the type that the variant names.
+pub(crate) fn description<T: 'static>(answer: Erased) -> Option<T> {
+    answer.downcast().ok().map(|answer| *answer)
+}
+
+struct ParkedCall {
+    /// The lock is never contended: it lets models share components between threads.
+    call: Mutex<AnyCall>,
+    reply_to: ReplyTo,
+    deadline: Time,
+}
+
+/// Accesses a call through an exclusive reference, without locking.
+fn call_mut(call: &mut Mutex<AnyCall>) -> &mut AnyCall {
+    call.get_mut().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The calls that wait because their component is not ready, in arrival order.
+#[derive(Default)]
+struct ParkedCalls(VecDeque<ParkedCall>);
+
+impl ParkedCalls {
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Keeps a call until the component is ready.
+    fn add(&mut self, call: AnyCall, reply_to: ReplyTo, deadline: Time, out: &mut dyn Outbox) {
+        if self.0.len() >= PARKED_MAX {
+            return out.reply(reply_to, call.refusal(CallError::NotReady));
+        }
+        let earliest = self.earliest();
+        self.0.push_back(ParkedCall { call: Mutex::new(call), reply_to, deadline });
+        if earliest.is_none_or(|earliest| deadline < earliest) {
+            out.timer(PARKED_DEADLINE, Some(deadline));
+        }
+    }
+
+    /// Returns the oldest call.
+    fn next(&mut self, out: &mut dyn Outbox) -> Option<(AnyCall, ReplyTo, Time)> {
+        let ParkedCall { call, reply_to, deadline } = self.0.pop_front()?;
+        if self.0.is_empty() {
+            out.timer(PARKED_DEADLINE, None);
+        }
+        Some((call.into_inner().unwrap_or_else(PoisonError::into_inner), reply_to, deadline))
+    }
+
+    /// Answers the calls whose deadline has passed.
+    fn expire(&mut self, now: Time, out: &mut dyn Outbox) {
+        self.0.retain_mut(|it| {
+            let expired = it.deadline <= now;
+            if expired {
+                out.reply(it.reply_to, call_mut(&mut it.call).refusal(CallError::NotReady));
+            }
+            !expired
+        });
+        if let Some(earliest) = self.earliest() {
+            out.timer(PARKED_DEADLINE, Some(earliest));
+        }
+    }
+
+    /// Answers all calls with `error`.
+    fn refuse_all(&mut self, error: &CallError, out: &mut dyn Outbox) {
+        for mut it in self.0.drain(..) {
+            out.reply(it.reply_to, call_mut(&mut it.call).refusal(error.clone()));
+        }
+    }
+
+    fn earliest(&self) -> Option<Time> {
+        self.0.iter().map(|it| it.deadline).min()
+    }
+}
+
+/// A component that can be part of a model's state. Equal components must behave identically from then on, and
+/// clones must not share mutable data.
+///
+/// Two open calls are equal if they would return the same signal for an error. So the signal
+/// must contain everything that the closure of [`Context::call`](super::Context::call) captured.
+///
+/// A comparison covers only data that can affect future behaviour. For example, timer ids always increase and would
+/// make every state unique. So the checker compares only which timers are set.
+pub trait ModelState: NetComponent<Signal: Eq + Hash> + Clone + Eq + Hash {
+    /// The type of all timers that the component sets.
+    type Timer: Ord + Hash + Clone + 'static;
+}
+
+/// A value that comparisons ignore, because it cannot affect future behaviour.
+/// Document the reason wherever you use this type.
+#[derive(Copy, Clone, Default, Debug)]
+pub struct NotCompared<T>(pub T);
+
+impl<T> PartialEq for NotCompared<T> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl<T> Eq for NotCompared<T> {}
+
+impl<T> Hash for NotCompared<T> {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+impl<T> Deref for NotCompared<T> {
+    type Target = T;
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl<T> DerefMut for NotCompared<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.0
+    }
+}
+
+impl<C: ModelState> Adapter<C> {
+    /// Returns the active timers in sorted order, with their ids for
+    /// [`ErasedInput::Timer`](super::ErasedInput::Timer). A model has no clock and may fire any timer.
+    #[cfg(feature = "lab")]
+    pub fn timers(&self) -> Vec<(C::Timer, TimerId)> {
+        self.state.sorted_timers().into_iter().map(|(timer, id)| (timer.clone(), id)).collect()
+    }
+}
+
+impl<C: ModelState> Clone for Adapter<C> {
+    fn clone(&self) -> Self {
+        assert!(self.parked.is_empty(), "a model calls a component only when it is ready");
+        Adapter {
+            component: self.component.clone(),
+            manifest: self.manifest.clone(),
+            state: self.state.clone(),
+            members: self.members.clone(),
+            me: self.me,
+            malformed: self.malformed,
+            handled: self.handled,
+            consumed: self.consumed.clone(),
+            parked: ParkedCalls::default(),
+        }
+    }
+}
+
+impl<C: ModelState> PartialEq for Adapter<C> {
+    fn eq(&self, other: &Self) -> bool {
+        self.component == other.component
+            && self.state == other.state
+            && self.members == other.members
+            && self.me == other.me
+            && self.malformed == other.malformed
+            && self.consumed == other.consumed
+    }
+}
+
+impl<C: ModelState> Eq for Adapter<C> {}
+
+impl<C: ModelState> Hash for Adapter<C> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.component.hash(state);
+        self.state.hash(state);
+        (self.me, &self.members, self.malformed, &self.consumed).hash(state);
+    }
+}
+
+impl<C: NetComponent> Clone for ContextState<C> {
+    fn clone(&self) -> Self {
+        ContextState {
+            timers: self.timers.clone(),
+            ended: None,
+            next_token: self.next_token,
+            next_stream: self.next_stream,
+            requested: self.requested.clone(),
+            waiting: self.waiting.clone(),
+            rng: self.rng.clone(),
+            scratch: Vec::new(),
+        }
+    }
+}
+
+impl<C: ModelState> ContextState<C> {
+    fn sorted_timers(&self) -> Vec<(&C::Timer, TimerId)> {
+        let mut timers: Vec<_> = self.timers.of_type().collect();
+        timers.sort();
+        timers
+    }
+
+    fn set(&self) -> Vec<&C::Timer> {
+        self.sorted_timers().into_iter().map(|(timer, _)| timer).collect()
+    }
+}
+
+/// Compares the set of active timers, the state of the random generator, and the signals that open calls would
+/// produce if refused. Tokens of disk operations and jobs are part of the component's state. Streams are not modelled.
+impl<C: ModelState> PartialEq for ContextState<C> {
+    fn eq(&self, other: &Self) -> bool {
+        self.set() == other.set()
+            && self.next_token == other.next_token
+            && self.requested == other.requested
+            && self.waiting.refused() == other.waiting.refused()
+            && self.rng == other.rng
+    }
+}
+
+impl<C: ModelState> Hash for ContextState<C> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.set(), self.next_token, &self.requested, self.waiting.refused(), self.rng.get_seed()).hash(state);
     }
 }

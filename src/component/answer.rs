@@ -1,10 +1,9 @@
-//! The way of one answer from a driver to the thread or task that has made the call.
+//! A one-shot channel that carries the answer of a call from a driver to the calling thread or task.
 //!
-//! A channel would do, but it allocates several times for each call. It also wakes the caller while it holds its lock,
-//! so on a busy machine the caller has to sleep again.
+//! A general channel would work, but it allocates several times for each call. It also wakes the caller while it holds
+//! its lock, so on a busy machine the caller has to sleep again.
 
-use super::call::CallResult;
-use super::waiter::{Awaited, Waiter};
+use super::call::{Awaited, CallResult, Waiter};
 use crate::base::error::CallError;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};

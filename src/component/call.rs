@@ -1,8 +1,7 @@
-//! Typed calls between the components of one node.
+//! Typed calls between the components of one node, and how a component learns that its caller has stopped waiting.
 
 use super::context::Context;
 use super::effect::{Erased, ReplyTo};
-use super::waiter::Waiter;
 use super::{NetComponent, Token};
 use crate::base::error::CallError;
 use crate::base::id::Kind;
@@ -12,7 +11,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::marker::PhantomData;
-use std::sync::{Mutex, PoisonError};
+use std::panic::RefUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// How long after the deadline of a call the drivers wait for the answer: 1 s.
@@ -419,5 +420,46 @@ impl<C: NetComponent> Clone for OpenCalls<C> {
         let mut clone = OpenCalls::default();
         self.copies().for_each(|(token, then)| clone.add(token, then));
         clone
+    }
+}
+
+/// The place where a user waits for an answer.
+pub(super) trait Awaited: Send + Sync + RefUnwindSafe {
+    fn is_abandoned(&self) -> bool;
+}
+
+/// Travels with a call. The default stands for a calling component, which waits until its deadline.
+#[derive(Clone, Default)]
+pub(crate) struct Waiter(Option<Arc<dyn Awaited>>);
+
+impl Waiter {
+    pub(super) fn of(place: Arc<dyn Awaited>) -> Self {
+        Waiter(Some(place))
+    }
+
+    pub(crate) fn has_gone(&self) -> bool {
+        self.0.as_ref().is_some_and(|place| place.is_abandoned())
+    }
+}
+
+/// Stands for a caller in another process. Its [`Waiter`]s have gone once it is dropped.
+#[derive(Default)]
+pub(crate) struct RemoteCaller(Arc<AtomicBool>);
+
+impl Awaited for AtomicBool {
+    fn is_abandoned(&self) -> bool {
+        self.load(Ordering::Relaxed)
+    }
+}
+
+impl RemoteCaller {
+    pub(crate) fn waiter(&self) -> Waiter {
+        Waiter::of(self.0.clone())
+    }
+}
+
+impl Drop for RemoteCaller {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
     }
 }

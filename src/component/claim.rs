@@ -1,4 +1,5 @@
-//! What a node says about its cluster. The secret proves only that a node is no stranger: many clusters may share it.
+//! What a node says about its cluster in a handshake. The cluster secret does not identify a cluster, because several
+//! may share it. So nodes compare these claims, to avoid mixing two clusters and to detect a split brain.
 
 use crate::base::event::Event;
 use crate::base::id::NodeId;
@@ -17,15 +18,15 @@ pub struct ClusterClaim {
     pub(crate) replaces: Option<u64>,
     /// The cluster has never had another member than this node.
     pub(crate) is_alone: bool,
-    /// The cluster has taken no write since it was founded, recovered or restored. A lone founder counts only the
-    /// data of its users, because services write at their start.
+    /// The cluster has taken no write since it was bootstrapped, recovered or restored. A cluster of one node counts
+    /// only the data of its users, because services write at their start.
     pub(crate) is_unused: bool,
     /// The cluster has taken a write since all of its nodes were last down.
     pub(crate) has_written: bool,
     pub(crate) has_majority: bool,
-    /// The cluster for which this node has stopped serving.
+    /// The other cluster whose appearance has made this node stop serving, to avoid a split brain.
     pub(crate) fenced_by: Option<u64>,
-    /// The cluster for which it never stops, because the operator has lifted that fence.
+    /// A cluster that never makes this node stop serving, because the operator has lifted that fence.
     pub(crate) ignores: Option<u64>,
 }
 

@@ -13,11 +13,13 @@ const NAME_BYTES_MAX: usize = 1024;
 /// Names that end with this character are reserved for the driver.
 pub(crate) const RESERVED: char = '~';
 
-/// Ends the old name of a [`DiskOp::Rename`] that keeps this name. The enum is public, and cannot get a variant.
+/// A suffix of the old name that turns a [`DiskOp::Rename`] into a hard link. [`DiskOp`] is public and exhaustive, so
+/// it cannot get a variant for that. The next two suffixes exist for the same reason.
 const KEPT: &str = "/kept~";
 /// Ends the name of a [`DiskOp::Read`] that avoids the page cache.
 const UNCACHED: &str = "/uncached~";
-/// Ends the name of a [`DiskOp::WriteAt`] that confirms earlier operations. Their number precedes it, behind a slash.
+/// Ends the name of a [`DiskOp::WriteAt`] that happens only if the operations before it have succeeded (a
+/// *confirmation*). The name has the form `file/count-confirmed~`.
 const CONFIRMS: &str = "-confirmed~";
 
 /// Counts how many of a directory's last operations have succeeded, and so decides about confirmations.

@@ -1,9 +1,15 @@
-//! The table of known nodes, the same for all components.
+//! The table of known nodes, the same for all components, and the events about the cluster's size and zones.
 
 use crate::base::event::Event;
 use crate::base::id::{Incarnation, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// A log with more members is a crowd.
+pub(crate) const SMALL_CLUSTER_MAX: usize = 16;
+/// The time between two heartbeats of two members of a crowd that have no vote.
+pub(crate) const SLOW_HEARTBEAT: Duration = Duration::from_secs(5);
 
 /// The role of a peer in the cluster.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash, PartialOrd, Ord)]
@@ -191,6 +197,66 @@ impl Members {
 
     fn current_mut(&mut self, incarnation: Incarnation) -> Option<&mut Peer> {
         Arc::make_mut(&mut self.peers).get_mut(&incarnation.node).filter(|peer| peer.incarnation == incarnation)
+    }
+}
+
+/// The voters of a *crowd*, sorted by id; empty in a small cluster. The last event is retained.
+///
+/// A crowd is a cluster so large that the members without a vote must keep their idle traffic low.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Crowd(Arc<[NodeId]>);
+
+impl Event for Crowd {
+    const NAME: &'static str = "crowd";
+    const RETAINED: bool = true;
+}
+
+impl Crowd {
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn of(members: usize, voters: impl Iterator<Item = NodeId>) -> Self {
+        Crowd(voters.filter(|_| members > SMALL_CLUSTER_MAX).collect())
+    }
+
+    pub(crate) fn voters(&self) -> &[NodeId] {
+        &self.0
+    }
+
+    /// Returns whether the cluster is a crowd, and `node` has no vote in it.
+    pub(crate) fn is_bystander(&self, node: NodeId) -> bool {
+        !self.0.is_empty() && !self.0.contains(&node)
+    }
+}
+
+/// The zones that nodes have named. The nodes of one zone may fail together, and a node without a zone counts as one of
+/// its own. The last event is retained.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Zones(Arc<BTreeMap<NodeId, String>>);
+
+impl Event for Zones {
+    const NAME: &'static str = "zones";
+    const RETAINED: bool = true;
+}
+
+impl FromIterator<(NodeId, String)> for Zones {
+    fn from_iter<I: IntoIterator<Item = (NodeId, String)>>(zones: I) -> Self {
+        Zones(Arc::new(zones.into_iter().collect()))
+    }
+}
+
+impl Zones {
+    pub(crate) fn of(&self, node: NodeId) -> Option<&str> {
+        self.0.get(&node).map(String::as_str)
+    }
+
+    /// Returns the number of zones that these nodes are in.
+    pub(crate) fn count(&self, nodes: impl IntoIterator<Item = NodeId>) -> usize {
+        BTreeSet::from_iter(nodes.into_iter().map(|node| self.of(node).ok_or(node))).len()
+    }
+
+    /// Returns how many of `nodes` are in the zone of `node`.
+    pub(crate) fn beside(&self, node: NodeId, nodes: &[NodeId]) -> usize {
+        let zone = self.of(node).ok_or(node);
+        nodes.iter().filter(|other| self.of(**other).ok_or(**other) == zone).count()
     }
 }
 

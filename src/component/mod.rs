@@ -21,18 +21,13 @@ mod answer;
 pub(crate) mod call;
 mod claim;
 mod context;
-mod crowd;
 mod dependencies;
 mod disk_rules;
 pub(crate) mod effect;
 pub(crate) mod input;
-mod item;
 mod lost;
 pub(crate) mod manifest;
 mod members;
-mod modelled;
-mod parked;
-mod plan;
 mod proof;
 pub(crate) mod resolve;
 pub(crate) mod stack;
@@ -41,22 +36,19 @@ mod task;
 mod tests;
 mod timers;
 mod typed;
-mod waiter;
-mod wiring;
-mod zones;
 
 pub use crate::base::codec::Batch;
 pub use crate::base::time::Time;
 pub use adapter::Inspection;
+pub(crate) use adapter::description;
 pub(crate) use answer::{AnswerReceiver, AnswerSender, answer_slot};
-pub(crate) use call::CallResult;
 pub use call::{Answers, Call, Reply, SLACK};
 #[cfg(feature = "replicated_log")]
 pub(crate) use call::{AnyAnswer, AnyReply};
+pub(crate) use call::{CallResult, RemoteCaller, Waiter};
 pub(crate) use claim::RunsTwice;
 pub use context::Context;
 pub(crate) use context::SENT_BYTES_MAX;
-pub(crate) use crowd::{Crowd, SLOW_HEARTBEAT, SMALL_CLUSTER_MAX};
 pub use dependencies::Dependencies;
 #[cfg(feature = "replicated_log")]
 pub(crate) use disk_rules::is_damage;
@@ -66,20 +58,17 @@ pub use input::{
     Delivered, DeliveredBatch, DiskDone, FailedRange, FailureReason, Input, Lane, LoadSample, Progress, RequestNumber,
     RequestState, StartInfo, StreamInput, Target, Timestamps, To,
 };
-pub(crate) use item::description;
 pub use lost::{Undecodable, Unsent};
 pub use manifest::{Capability, ComponentConflict, ComponentName, Manifest, RestartPolicy, RunMode};
+pub(crate) use members::{Crowd, SLOW_HEARTBEAT, SMALL_CLUSTER_MAX, Zones};
 pub use members::{EndReason, Members, Peer, PeerChange, PeerRole, Suspicion};
-pub use plan::{InclusionReason, Plan, Planned};
 pub(crate) use proof::Finding;
 pub use proof::Proof;
+pub use resolve::{InclusionReason, Plan, Planned, WiringFault, WiringReport};
 pub use stack::ComponentStack;
 pub(crate) use task::{BoxedTask, TaskLimit};
 pub use typed::panic_text;
 pub(crate) use typed::{Typed, with_type};
-pub(crate) use waiter::{RemoteCaller, Waiter};
-pub use wiring::{WiringFault, WiringReport};
-pub(crate) use zones::Zones;
 
 #[cfg(feature = "lab")]
 pub use {
@@ -87,12 +76,10 @@ pub use {
     effect::{ComponentEffect, Effects},
 };
 internal! {
-    use adapter::{Adapter, AnyComponent};
+    use adapter::{Adapter, AnyComponent, ErasedInput, ModelState, NotCompared};
     use call::AnyCall;
     use claim::{ClusterClaim, ClusterMet};
     use effect::{Erased, Outbox, ReplyTo};
-    use item::ErasedInput;
-    use modelled::{ModelState, NotCompared};
     use resolve::{Catalogue, RequestedComponent, WhenMissing, resolve};
     use stack::Factory;
     use timers::TimerId;

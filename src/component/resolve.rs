@@ -4,12 +4,15 @@
 //! Components start after the components that they require (Kahn's topological sort). Among the ready components,
 //! the resolver prefers those whose wanted capabilities have started, and then sorts by name. So `wants` affects the
 //! order, but a cycle through `wants` is allowed.
+//!
+//! The result is a [`Plan`], which lists the components and why each is included, or a [`WiringReport`], in which each
+//! fault names the builder calls that caused it and suggests a fix.
 
-use super::plan::{InclusionReason, Plan, Planned};
-use super::wiring::{WiringFault, WiringReport};
-use super::{Capability, ComponentName, ComponentStack, Factory, Manifest};
+use super::{Capability, ComponentName, ComponentStack, Factory, Manifest, RestartPolicy, RunMode};
+use crate::base::error::Effect;
 use crate::base::id::Kind;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// A component and the builder call that adds it.
 #[derive(Clone, Debug)]
@@ -252,3 +255,324 @@ impl Composition {
         planned
     }
 }
+
+/// A resolved composition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// Properties of the whole node, as names and values.
+    pub about: Vec<(String, String)>,
+    /// The components in start order; they stop in reverse.
+    pub components: Vec<Planned>,
+    /// The number of other nodes for which memory ceilings are given.
+    pub peers: usize,
+}
+
+/// One component of a plan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Planned {
+    /// The name in the component's manifest.
+    pub name: ComponentName,
+    /// The number that identifies the component on the wire.
+    pub kind: Kind,
+    /// The builder call that adds the component.
+    pub call: String,
+    /// The reason why the component is included.
+    pub why: InclusionReason,
+    /// Capabilities that the component provides.
+    pub provides: Vec<Capability>,
+    /// Required and wanted capabilities, each with its provider.
+    pub uses: Vec<(Capability, ComponentName)>,
+    /// The component's guarantee and its failure assumption.
+    pub guarantee: &'static str,
+    /// Maximum memory use in bytes, for [`Plan::peers`] other nodes.
+    pub memory_ceiling: Option<u64>,
+    /// Selects the threads that may run the component.
+    pub run: RunMode,
+    /// Selects whether a failure restarts the component or the node.
+    pub role: RestartPolicy,
+}
+
+/// Why a component is part of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum InclusionReason {
+    /// A builder call requested the component.
+    AskedFor,
+    /// The component is the default provider of a required capability.
+    Required {
+        /// The requiring components, each with the required capability.
+        by: Vec<(ComponentName, Capability)>,
+    },
+}
+
+impl Planned {
+    pub(super) fn new(manifest: &Manifest, call: &str, why: InclusionReason, peers: usize) -> Self {
+        Planned {
+            name: manifest.name,
+            kind: manifest.kind(),
+            call: call.into(),
+            why,
+            provides: manifest.provides.clone(),
+            uses: Vec::new(),
+            guarantee: manifest.guarantee,
+            memory_ceiling: manifest.memory_ceiling.map(|ceiling| ceiling(peers)),
+            run: manifest.run_mode,
+            role: manifest.restart_policy,
+        }
+    }
+}
+
+impl Plan {
+    /// Returns the number of component threads. Links and the worker pool use additional threads.
+    pub fn threads(&self) -> usize {
+        self.components.len()
+    }
+
+    /// Returns the sum of the components' memory ceilings in bytes. Components without a ceiling are skipped.
+    pub fn memory_ceiling(&self) -> u64 {
+        self.components.iter().filter_map(|component| component.memory_ceiling).sum()
+    }
+
+    /// The component named `name`.
+    pub fn component(&self, name: &str) -> Option<&Planned> {
+        self.components.iter().find(|component| component.name == name)
+    }
+}
+
+/// Formats a size in B, KiB, MiB or GiB.
+fn bytes_text(bytes: u64) -> String {
+    match bytes {
+        0..1024 => format!("{bytes} B"),
+        1024..0x10_0000 => format!("{:.1} KiB", bytes as f64 / 1024.0),
+        0x10_0000..0x4000_0000 => format!("{:.1} MiB", bytes as f64 / 1_048_576.0),
+        _ => format!("{:.1} GiB", bytes as f64 / 1_073_741_824.0),
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (name, value) in &self.about {
+            writeln!(f, "{name}: {value}")?;
+        }
+        let s = if self.peers == 1 { "" } else { "s" };
+        writeln!(f, "{} components in start order, memory for {} peer{s}:", self.components.len(), self.peers)?;
+        for component in &self.components {
+            writeln!(f, "  {} {:?}", component.name, component.kind)?;
+            match &component.why {
+                InclusionReason::AskedFor => writeln!(f, "    asked for by {}", component.call)?,
+                InclusionReason::Required { by } => {
+                    let by = by.iter().map(|(name, capability)| format!("{name} requires \"{capability}\""));
+                    writeln!(f, "    added because {}; to add it explicitly, use {}", listed(by), component.call)?;
+                }
+            }
+            if !component.guarantee.is_empty() {
+                writeln!(f, "    guarantee: {}", component.guarantee)?;
+            }
+            if !component.uses.is_empty() {
+                let uses = component.uses.iter().map(|(capability, name)| format!("\"{capability}\" of {name}"));
+                writeln!(f, "    uses {}", listed(uses))?;
+            }
+            let run = match component.run {
+                RunMode::Thread => "a thread of its own",
+                RunMode::Inline => "a thread of its own, run inline while idle",
+            };
+            let role = match component.role {
+                RestartPolicy::RestartNode => "a panic restarts the node",
+                RestartPolicy::RestartComponent => "a panic restarts only the component",
+            };
+            let memory = component
+                .memory_ceiling
+                .map_or("no stated memory ceiling".into(), |bytes| format!("memory at most {}", bytes_text(bytes)));
+            writeln!(f, "    {run}; {role}; {memory}")?;
+        }
+        write!(
+            f,
+            "{} component threads, memory at most {} as stated",
+            self.threads(),
+            bytes_text(self.memory_ceiling())
+        )
+    }
+}
+
+/// All faults of a composition, found in one pass.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WiringReport {
+    /// The node's name.
+    pub node: String,
+    /// The faults. Their order is independent of the order of the builder calls.
+    pub faults: Vec<WiringFault>,
+}
+
+impl WiringReport {
+    /// Returns [`Effect::NotDone`]: this error never changes data.
+    pub fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
+}
+
+/// One fault of a composition.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum WiringFault {
+    /// A builder call received an invalid value.
+    BadValue {
+        /// The call as it was written.
+        call: String,
+        /// The reason why the value is invalid.
+        problem: String,
+        /// The suggested fix.
+        fix: String,
+    },
+    /// Two components have the same name.
+    DuplicateName {
+        /// The name.
+        name: ComponentName,
+        /// The builder calls that added the components.
+        calls: Vec<String>,
+    },
+    /// Two names hash to the same wire kind.
+    KindClash {
+        /// The names.
+        names: [ComponentName; 2],
+        /// The builder calls that added the components.
+        calls: [String; 2],
+    },
+    /// A required capability lacks both a provider and a default.
+    Missing {
+        /// The missing capability.
+        capability: Capability,
+        /// The components that require the capability, with their builder calls.
+        by: Vec<(ComponentName, String)>,
+    },
+    /// A component depends on an assumption that the user has not declared.
+    Assumption {
+        /// The capability that represents the assumption.
+        capability: Capability,
+        /// The assumption, in words.
+        assumption: &'static str,
+        /// The components that require the capability, with their builder calls.
+        by: Vec<(ComponentName, String)>,
+        /// The builder call that declares the assumption.
+        fix: String,
+    },
+    /// Several components provide a capability that must have a single provider.
+    Ambiguous {
+        /// The capability.
+        capability: Capability,
+        /// The providers, with their builder calls.
+        providers: Vec<(ComponentName, String)>,
+        /// The components that require or want the capability.
+        by: Vec<ComponentName>,
+    },
+    /// The requirements of several components form a cycle.
+    Cyclic {
+        /// Each component with the capability that it requires from the next component.
+        circle: Vec<(ComponentName, Capability)>,
+        /// The builder calls that added the components.
+        calls: Vec<String>,
+    },
+    /// A component conflicts with a capability of another component.
+    Excluded {
+        /// The component that declares the conflict, with its builder call.
+        by: (ComponentName, String),
+        /// The conflicting capability.
+        capability: Capability,
+        /// The provider of the capability, with its builder call.
+        provider: (ComponentName, String),
+        /// The reason for the conflict.
+        why: &'static str,
+        /// The builder call that fixes the conflict.
+        fix: &'static str,
+    },
+}
+
+/// `a, b and c`.
+fn listed<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
+    let mut texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    match texts.pop() {
+        None => "nothing".into(),
+        Some(last) if texts.is_empty() => last,
+        Some(last) => format!("{} and {last}", texts.join(", ")),
+    }
+}
+
+fn with_calls(parts: &[(ComponentName, String)]) -> String {
+    listed(parts.iter().map(|(name, call)| format!("{name} ({call})")))
+}
+
+impl WiringFault {
+    /// Returns the suggested fix.
+    pub fn fix(&self) -> String {
+        match self {
+            WiringFault::BadValue { fix, .. } | WiringFault::Assumption { fix, .. } => fix.clone(),
+            WiringFault::DuplicateName { calls, .. } => format!("keep one of {}", listed(calls)),
+            WiringFault::KindClash { names, .. } => {
+                format!("give {} or {} another name in its manifest", names[0], names[1])
+            }
+            WiringFault::Missing { capability, .. } if let Some(name) = capability.strip_prefix("actor.") => {
+                format!(".has_actors(..) for the type '{name}', at least with .hosts(false)")
+            }
+            WiringFault::Missing { capability, .. } => {
+                format!(".has_component(|| ...) with a component whose manifest provides \"{capability}\"")
+            }
+            WiringFault::Ambiguous { providers, .. } => {
+                format!("keep one of {}", listed(providers.iter().map(|(_, call)| call)))
+            }
+            WiringFault::Cyclic { calls, .. } => {
+                format!("remove one of {}, or let one of them want instead of require", listed(calls))
+            }
+            WiringFault::Excluded { fix, .. } => (*fix).into(),
+        }
+    }
+}
+
+impl fmt::Display for WiringFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            WiringFault::BadValue { call, problem, .. } => write!(f, "{call}: {problem}"),
+            WiringFault::DuplicateName { name, calls } => {
+                write!(f, "{} components are named {name}: {}", calls.len(), listed(calls))
+            }
+            WiringFault::KindClash { names: [a, b], calls: [call_a, call_b] } => {
+                write!(f, "{a} ({call_a}) and {b} ({call_b}) hash to one wire kind")
+            }
+            WiringFault::Missing { capability, by } => {
+                write!(f, "nothing provides \"{capability}\", which {} requires", with_calls(by))
+            }
+            WiringFault::Assumption { capability, assumption, by, .. } => {
+                write!(f, "{} requires \"{capability}\": you must declare that {assumption}", with_calls(by))
+            }
+            WiringFault::Ambiguous { capability, providers, by } => {
+                write!(f, "{} all provide \"{capability}\", of which {} needs one", with_calls(providers), listed(by))
+            }
+            WiringFault::Cyclic { circle, .. } => {
+                let steps = circle.iter().map(|(name, capability)| format!("{name} requires \"{capability}\" of"));
+                write!(
+                    f,
+                    "{} {}",
+                    steps.collect::<Vec<_>>().join(" "),
+                    circle.first().map_or("itself", |(name, _)| name)
+                )
+            }
+            WiringFault::Excluded { by, capability, provider, why, .. } => {
+                write!(
+                    f,
+                    "{} ({}) conflicts with \"{capability}\", which {} ({}) provides: {why}",
+                    by.0, by.1, provider.0, provider.1
+                )
+            }
+        }
+    }
+}
+
+impl fmt::Display for WiringReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (n, s) = (self.faults.len(), if self.faults.len() == 1 { "" } else { "s" });
+        write!(f, "{n} fault{s} in the composition of node \"{}\":", self.node)?;
+        for (i, fault) in self.faults.iter().enumerate() {
+            write!(f, "\n{}. {fault}\n   fix: {}", i + 1, fault.fix())?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for WiringReport {}

@@ -1,6 +1,7 @@
 //! The contract of typed calls, at the adapter. `tests/it/typed_calls.rs` repeats what depends on
 //! a driver.
 
+use super::adapter::PARKED_DEADLINE;
 use super::call::outcome;
 use super::*;
 use crate::base::error::{CallError, Fault};
@@ -137,14 +138,14 @@ fn at_its_deadline_a_waiting_call_is_answered_not_ready() {
     store.step(put(8, 100), Time(0), &mut out).expect("no fault");
     let timers = |out: &mut Effects| -> Vec<Option<Time>> {
         let timers = out.list.drain(..).filter_map(|effect| match effect {
-            ComponentEffect::Timer(parked::DEADLINE, at) => Some(at),
+            ComponentEffect::Timer(PARKED_DEADLINE, at) => Some(at),
             _ => None,
         });
         timers.collect()
     };
     assert_eq!(timers(&mut out), [Some(Time(200)), Some(Time(100))], "the earliest deadline counts");
-    store.step(ErasedInput::Timer(parked::DEADLINE), Time(100), &mut out).expect("no fault");
-    assert!(matches!(out.list.last(), Some(ComponentEffect::Timer(parked::DEADLINE, Some(Time(200))))));
+    store.step(ErasedInput::Timer(PARKED_DEADLINE), Time(100), &mut out).expect("no fault");
+    assert!(matches!(out.list.last(), Some(ComponentEffect::Timer(PARKED_DEADLINE, Some(Time(200))))));
     assert_eq!(answers(&mut out), [(8, Err(CallError::NotReady))]);
     store.step(READY, Time(150), &mut out).expect("no fault");
     assert_eq!(answers(&mut out), [(7, Ok(1))]);

@@ -1,14 +1,19 @@
-//! The user's outstanding calls.
+//! The user's outstanding calls, and how a thread waits for an answer.
 
-use super::polling::poll_briefly;
 use crate::base::error::CallError;
 use crate::base::time::Time;
 use crate::component::call::outcome;
 use crate::component::{AnswerReceiver, AnswerSender, Call, Erased, Token, answer_slot};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+/// How long a thread polls. An answer that takes longer counts as a miss.
+const POLL_TIME: Duration = Duration::from_micros(200);
+/// After many misses, a thread polls once in so many waits.
+const PAUSE_MAX: u32 = 1024;
 
 /// The future answer to a [typed call](crate::component::Call).
 #[must_use = "the answer is dropped"]
@@ -82,7 +87,7 @@ struct CallTable {
 }
 
 impl CallTable {
-    fn file_newest(&mut self) {
+    fn index_newest(&mut self) {
         if let Some((token, call)) = self.newest.take() {
             self.deadlines.insert((call.at, token));
             self.open.insert(token, call);
@@ -117,7 +122,7 @@ impl Calls {
         let mut table = self.table();
         let token = Token(table.next);
         table.next += 1;
-        table.file_newest();
+        table.index_newest();
         table.newest = Some((token, OpenCall { at, deadline, answer }));
         let sooner = table.armed.is_none_or(|armed| at < armed);
         if sooner {
@@ -135,7 +140,7 @@ impl Calls {
     /// Ends the calls whose deadline has passed. Returns the time of the next check.
     pub(super) fn expire(&self, now: Time) -> Option<Time> {
         let mut table = self.table();
-        table.file_newest();
+        table.index_newest();
         while let Some((at, token)) = table.deadlines.first().copied().filter(|(at, _)| *at <= now) {
             table.deadlines.remove(&(at, token));
             if let Some(open) = table.open.remove(&token) {
@@ -149,12 +154,59 @@ impl Calls {
     /// Ends all open calls with `error`.
     pub(super) fn end(&self, error: &CallError) {
         let mut table = self.table();
-        table.file_newest();
+        table.index_newest();
         table.deadlines.clear();
         for (_, open) in std::mem::take(&mut table.open) {
             open.answer.send(Err(error.clone()));
         }
     }
+}
+
+thread_local! {
+    static POLL_BACKOFF: Cell<PollBackoff> = const { Cell::new(PollBackoff { pause: 0, left: 0 }) };
+}
+
+/// Decides which waits of a thread begin with polling.
+#[derive(Clone, Copy, Default)]
+struct PollBackoff {
+    /// The waits without polling that follow a miss.
+    pause: u32,
+    left: u32,
+}
+
+impl PollBackoff {
+    /// Calls `poll`, unless this wait is part of a pause. `poll` returns whether the answer came in time.
+    fn wait(self, poll: impl FnOnce() -> bool) -> Self {
+        if self.left > 0 {
+            return PollBackoff { left: self.left - 1, ..self };
+        }
+        if poll() {
+            return PollBackoff { pause: self.pause * 15 / 16, left: 0 };
+        }
+        let pause = (2 * self.pause + 8).min(PAUSE_MAX);
+        PollBackoff { pause, left: pause }
+    }
+}
+
+/// Returns when `has_arrived` holds, or when the thread should rather sleep.
+///
+/// Waking a thread takes a good part of a round trip to a nearby node. So a thread whose answers come quickly stays
+/// awake, and yields its core between two checks. A thread whose answers come late, for example on a busy machine,
+/// backs off and hardly ever polls.
+fn poll_briefly(has_arrived: impl Fn() -> bool) {
+    if has_arrived() {
+        return;
+    }
+    POLL_BACKOFF.set(POLL_BACKOFF.get().wait(|| {
+        let begun = Instant::now();
+        loop {
+            std::thread::yield_now();
+            let is_in_time = begun.elapsed() < POLL_TIME;
+            if !is_in_time || has_arrived() {
+                return is_in_time;
+            }
+        }
+    }));
 }
 
 #[cfg(test)]
@@ -178,5 +230,24 @@ mod tests {
         assert_eq!(calls.expire(Time::ZERO + 2 * second), None);
         assert!(matches!(timed_out.try_take(), Some(Err(CallError::TimedOut(_)))));
         assert!(!calls.answer(late, Ok(Box::new(9u32))));
+    }
+
+    /// Returns how many of 100,000 waits poll, if one of `misses_every` polls is a miss.
+    fn polls(mut habit: PollBackoff, misses_every: u32) -> u32 {
+        let mut polls = 0;
+        for _ in 0..100_000 {
+            habit = habit.wait(|| {
+                polls += 1;
+                polls % misses_every > 0
+            });
+        }
+        polls
+    }
+
+    #[test]
+    fn a_thread_polls_only_as_long_as_most_answers_come_in_time() {
+        assert!(polls(PollBackoff::default(), 1) < 120);
+        assert!(polls(PollBackoff::default(), 5) < 600);
+        assert!(polls(PollBackoff { pause: PAUSE_MAX, left: PAUSE_MAX }, 100) > 90_000);
     }
 }

@@ -1,7 +1,7 @@
 //! A component's directory, either writable or read-only with an in-memory overlay.
 
 use super::disk::{self, OpenFiles};
-use super::disk_reserve::Reserve;
+use super::disk_space::Reserve;
 use crate::component::{DiskDone, DiskOp, file_to_read};
 use bytes::Bytes;
 use std::collections::BTreeMap;

@@ -15,8 +15,7 @@
 //! **No room.** A full disk, a lack of inodes and an exceeded quota all give `StorageFull`. An operation that begins or
 //! replaces a file may use the node's [`Reserve`]. `Allocate` and the growth of a file never do.
 
-use super::disk_reserve::{Reserve, lacks_room};
-use super::disk_space::{allocate, occupy};
+use super::disk_space::{Reserve, allocate, lacks_room, occupy};
 use super::transport::private;
 use crate::component::{DiskDone, DiskOp, RESERVED, check_name, file_to_read};
 use bytes::Bytes;

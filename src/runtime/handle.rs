@@ -1,14 +1,15 @@
 //! The interface between the user's threads and a running node.
 
-use super::active_incarnation::ActiveIncarnation;
+use super::call_queue::{Attempt, CallQueues};
 use super::calls::Pending;
 use super::clock::NodeClock;
 use super::counters::NodeCounters;
 use super::dead_letters::DeadLetter;
-use super::lines::{Attempt, Lines};
 use super::mailbox::{ComponentGuard, Mailbox};
-use super::node::{ExitReason, NodePhase, NodeShared, SupervisorEvent};
+use super::node::{ActiveIncarnation, ExitReason, NodePhase, NodeShared, Stopped, SupervisorEvent};
 use super::pool::on_worker;
+use super::router::Router;
+use super::streams::StreamHost;
 use super::tasks;
 use super::transport::Links;
 use crate::base::codec::Batch;
@@ -27,11 +28,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::Poll;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-
-/// The node is stopped or stopping: nothing was done.
-#[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the node is stopped (not done)")]
-pub struct Stopped;
 
 /// Timeout for a component to describe its state.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,8 +82,8 @@ impl Handle {
         let live = self.node().current()?;
         match live.index(to) {
             Some(to) => {
-                live.mailboxes[to].room();
-                live.hand(to, item);
+                live.mailbox(to).wait_for_room();
+                live.send_input(to, item);
             }
             None => live.unaddressed(to),
         }
@@ -115,18 +111,18 @@ impl Handle {
         let live = self.node().current()?;
         let Some(index) = live.index(via) else {
             live.unaddressed(via);
-            return Ok(number(live.me));
+            return Ok(number(live.me()));
         };
-        let mailbox = &live.mailboxes[index];
-        mailbox.room();
-        let recorded = live.node.recorder.as_ref().map(|recorder| (recorder, batch.clone()));
+        let mailbox = live.mailbox(index);
+        mailbox.wait_for_room();
+        let recorded = live.node().recorder.as_ref().map(|recorder| (recorder, batch.clone()));
         let item = ErasedInput::Request { from, target, batch };
-        Ok(mailbox.send_numbered(&live, item, || {
+        Ok(mailbox.send_numbered(&*live, item, || {
             // Recording here keeps the order of the requests and precedes any delivery of the batch.
             if let Some((recorder, batch)) = recorded {
-                recorder.broadcast(live.now(), live.me, from, via, target, &batch);
+                recorder.broadcast(live.now(), live.me(), from, via, target, &batch);
             }
-            number(live.me)
+            number(live.me())
         }))
     }
 
@@ -151,7 +147,7 @@ impl Handle {
     }
 
     fn ask(&self, to: Kind, deadline: Duration, item: impl FnOnce(ReplyTo) -> ErasedInput) -> AnswerReceiver {
-        place(self.node(), to, (self.now(), deadline, Duration::ZERO), |reply_to, _| item(reply_to))
+        open_and_send(self.node(), to, (self.now(), deadline, Duration::ZERO), |reply_to, _| item(reply_to))
     }
 
     /// Subscribes to an event type. Retained events arrive first. Up to 1,024 events are queued; then the oldest
@@ -177,7 +173,7 @@ impl Handle {
                 }
             };
             if let Some(index) = live.index(Kind::of(name)) {
-                inspection.row("mailbox items", live.mailboxes[index].pending());
+                inspection.row("mailbox items", live.mailbox(index).pending());
             }
             all.push((name, inspection));
         }
@@ -188,7 +184,7 @@ impl Handle {
     pub fn mailboxes(&self) -> Vec<(ComponentName, u64, u64)> {
         let Ok(live) = self.node().current() else { return Vec::new() };
         let names = self.node().stack.factories.iter().map(|factory| factory.manifest().name);
-        let rows = names.zip(live.mailboxes.iter());
+        let rows = names.zip(live.mailboxes());
         rows.map(|(name, it)| (name, it.pending() as u64, it.restarts.load(Ordering::Relaxed) as u64)).collect()
     }
 
@@ -266,12 +262,12 @@ impl Handle {
 
     /// Returns the most recent inputs on which a component failed twice.
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
-        self.node().letters.list()
+        self.node().dead_letters.list()
     }
 
     /// Returns whether an incarnation has ended, and the next one has not begun.
     pub(crate) fn is_restarting(&self) -> bool {
-        matches!(self.node().now(), NodePhase::Between)
+        matches!(self.node().now(), NodePhase::Restarting)
     }
 
     /// Returns whether the node has stopped or is stopping.
@@ -302,35 +298,48 @@ impl Handle {
         }
         result.clone().unwrap_or(Ok(()))
     }
+
+    /// Like [`Handle::call_later`], but the component runs only when the [`GatheredCalls`] is dropped. Only the first
+    /// call of a batch returns one.
+    pub(crate) fn call_gathered(&self, call: AnyCall, timeout: Duration) -> (AnswerReceiver, Option<GatheredCalls>) {
+        let (to, now, mut gathered) = (call.to(), self.now(), None);
+        let answered = open_and_send_with(self.node(), to, (now, timeout, SLACK), |live, to, reply_to, waiter| {
+            let call = call.awaited_by(waiter);
+            let is_left = live.mailbox(to).gather(live, ErasedInput::Call { call, reply_to, deadline: now + timeout });
+            gathered =
+                (is_left && live.mailbox(to).promise_run()).then(|| GatheredCalls { live: live.weak(), component: to });
+        });
+        (answered, gathered)
+    }
 }
 
 fn send_call(node: &NodeShared, call: AnyCall, timeout: Duration) -> AnswerReceiver {
     let (to, now): (Kind, Time) = (call.to(), node.clock.now());
-    place(node, to, (now, timeout, SLACK), |reply_to, waiter| ErasedInput::Call {
+    open_and_send(node, to, (now, timeout, SLACK), |reply_to, waiter| ErasedInput::Call {
         call: call.awaited_by(waiter),
         reply_to,
         deadline: now + timeout,
     })
 }
 
-/// The start of a call, its timeout, and the time for which its caller waits longer.
+/// The start of a call, its timeout, and the slack for which its caller waits beyond the timeout.
 type Times = (Time, Duration, Duration);
 
 /// Opens a call and sends it. Blocks like [`Handle::send_input`].
-fn place(
+fn open_and_send(
     node: &NodeShared,
     to: Kind,
     times: Times,
     item: impl FnOnce(ReplyTo, Waiter) -> ErasedInput,
 ) -> AnswerReceiver {
-    place_by(node, to, times, |live, to, reply_to, waiter| {
-        live.mailboxes[to].room();
-        live.hand(to, item(reply_to, waiter));
+    open_and_send_with(node, to, times, |live, to, reply_to, waiter| {
+        live.mailbox(to).wait_for_room();
+        live.send_input(to, item(reply_to, waiter));
     })
 }
 
 /// Opens a call, which `send` passes to the component with that index.
-pub(super) fn place_by(
+fn open_and_send_with(
     node: &NodeShared,
     to: Kind,
     times: Times,
@@ -362,11 +371,12 @@ fn open(node: &NodeShared, (now, timeout, slack): Times) -> (ReplyTo, AnswerRece
 
 /// Sends a task's call, and leaves the run of its component for later.
 fn gather(live: &ActiveIncarnation, to: usize, call: ErasedInput) {
-    // This takes no promise of the mailbox, or a task that blocks would hold up the calls of other threads.
-    if live.mailboxes[to].gather(live, call) {
+    // Do not use `Mailbox::promise_run` here. Other threads would rely on that promise, and a task that blocks would
+    // delay their calls.
+    if live.mailbox(to).gather(live, call) {
         let weak: Weak<ActiveIncarnation> = live.weak();
         tasks::run_later((weak.as_ptr().addr(), to), move || {
-            weak.upgrade().into_iter().for_each(|live| live.mailboxes[to].run_gathered(&live));
+            weak.upgrade().into_iter().for_each(|live| live.mailbox(to).run_gathered(&*live));
         });
     }
 }
@@ -378,7 +388,7 @@ fn no_such_component() -> CallError {
 /// Calls a node without keeping it alive, so that the node's own callbacks and tasks can hold it.
 pub(crate) struct Caller {
     node: Weak<NodeShared>,
-    lines: Arc<Lines>,
+    queues: Arc<CallQueues>,
     name: Arc<str>,
     components: Vec<Kind>,
     clock: NodeClock,
@@ -389,7 +399,7 @@ impl Caller {
     pub(super) fn new(node: &Arc<NodeShared>) -> Self {
         Caller {
             node: Arc::downgrade(node),
-            lines: Arc::default(),
+            queues: Arc::default(),
             name: node.options.name.clone(),
             components: node.stack.factories.iter().map(|factory| factory.manifest().kind()).collect(),
             clock: node.clock,
@@ -430,12 +440,13 @@ impl Caller {
     /// As [`Handle::call_later`].
     pub(crate) fn send(&self, call: AnyCall, timeout: Duration) -> AnswerReceiver {
         let Some(node) = self.node.upgrade() else { return AnswerReceiver::failed(CallError::Stopping) };
-        // The calls in line were made first. They hold their memory already, so they may exceed the mailbox's limit.
-        if self.lines.has_calls(call.to()) {
+        // The queued calls were made first, so they go first. Their memory is allocated already, so they may exceed the
+        // mailbox's limit.
+        if self.queues.has_calls(call.to()) {
             if !node.await_restart(timeout) {
                 return AnswerReceiver::failed(CallError::NotReady);
             }
-            self.advance_line(call.to(), |_| true);
+            self.advance_queue(call.to(), |_| true);
         }
         send_call(&node, call, timeout)
     }
@@ -444,17 +455,17 @@ impl Caller {
     /// blocks the thread.
     pub(crate) async fn send_when_free(&self, mut call: AnyCall, timeout: Duration) -> AnswerReceiver {
         let (to, deadline): (Kind, Time) = (call.to(), self.now() + timeout);
-        if !self.lines.has_calls(to) {
+        if !self.queues.has_calls(to) {
             let gathers: bool = std::future::poll_fn(|cx| Poll::Ready(tasks::gathers(cx.waker()))).await;
-            let pass = if gathers { gather } else { ActiveIncarnation::hand };
+            let pass = if gathers { gather } else { ActiveIncarnation::send_input };
             call = match self.try_send(call, timeout, deadline, has_room, pass) {
                 Attempt::Sent(answered) | Attempt::Refused(answered, _) => return answered,
                 Attempt::Later(call) => call,
             };
         }
-        let (place, mut pause) = (self.lines.enter(call, deadline), RETRY_MIN);
+        let (place, mut pause) = (self.queues.enter(call, deadline), RETRY_MIN);
         loop {
-            self.advance_line(to, has_room);
+            self.advance_queue(to, has_room);
             if let Some(answered) = place.take_answer() {
                 return answered;
             }
@@ -467,12 +478,13 @@ impl Caller {
         }
     }
 
-    fn advance_line(&self, to: Kind, takes_call: fn(&Mailbox) -> bool) {
-        // Otherwise the node's last owner could be under the line's lock, and run the user's destructors there.
+    fn advance_queue(&self, to: Kind, takes_call: fn(&Mailbox) -> bool) {
+        // Keep the node alive until the queue is unlocked. Otherwise `try_send` could drop the last reference under the
+        // queue's lock, and run the user's destructors there.
         let _alive = self.node.upgrade().map(|node| (node.now(), node));
-        self.lines.advance(to, |call, deadline| match deadline.since(self.now()) {
+        self.queues.advance(to, |call, deadline| match deadline.since(self.now()) {
             Duration::ZERO => Attempt::Refused(AnswerReceiver::failed(CallError::NotReady), call),
-            left => self.try_send(call, left, deadline, takes_call, |live, to, call| live.mailboxes[to].queue(call)),
+            left => self.try_send(call, left, deadline, takes_call, |live, to, call| live.mailbox(to).queue(call)),
         });
     }
 
@@ -487,18 +499,18 @@ impl Caller {
         let Some(node) = self.node.upgrade() else {
             return Attempt::Refused(AnswerReceiver::failed(CallError::Stopping), call);
         };
-        // Opened before the phase is read: a node that stops later then finds the call, and ends it.
+        // Open the call before reading the phase. If the node stops after the read, it then finds the call and ends it.
         let (reply_to, answered) = open(&node, (self.now(), timeout, SLACK));
         let why: CallError = match node.now() {
             NodePhase::Running(live) => match live.index(call.to()) {
-                Some(to) if takes_call(&live.mailboxes[to]) => {
+                Some(to) if takes_call(live.mailbox(to)) => {
                     pass(&live, to, ErasedInput::Call { call: call.awaited_by(answered.waiter()), reply_to, deadline });
                     return Attempt::Sent(answered);
                 }
                 Some(_) => CallError::NotReady,
                 None => no_such_component(),
             },
-            NodePhase::Between => CallError::NotReady,
+            NodePhase::Restarting => CallError::NotReady,
             NodePhase::Stopped => CallError::Stopping,
         };
         let may_wait: bool = why == CallError::NotReady;
@@ -524,5 +536,22 @@ fn may_wait() -> Result<(), CallError> {
 impl std::fmt::Debug for Handle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Handle({} as {})", self.node().options.name, self.incarnation())
+    }
+}
+
+/// A batch of calls that wait in a mailbox. Dropping this value runs their component once for all of them.
+///
+/// A server that has read many requests then needs one run of each component, and the log one round of messages.
+#[must_use = "dropping it at once gathers nothing"]
+pub(crate) struct GatheredCalls {
+    live: Weak<ActiveIncarnation>,
+    component: usize,
+}
+
+impl Drop for GatheredCalls {
+    fn drop(&mut self) {
+        if let Some(live) = self.live.upgrade() {
+            live.mailbox(self.component).run_gathered(&*live);
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Assigns incarnation numbers, and locks the node's directory against other processes.
 
 use super::disk;
-use super::disk_reserve::{Reserve, lacks_room};
+use super::disk_space::{Reserve, lacks_room};
 use super::transport::{FileLock, private};
 use crate::base::error::texts::{DIRECTORY_IN_USE, USE_OWN_DIRECTORY};
 use crate::base::id::IncarnationNumber;

@@ -1,14 +1,14 @@
 //! Measures the load: relative to the container's limits if it has any, otherwise that of the machine. The measuring
 //! thread runs only if a component's manifest requests samples.
 
-use super::active_incarnation::ActiveIncarnation;
+use super::node::ActiveIncarnation;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
 /// Returns the indexes of the components that want samples.
 fn wanting(live: &ActiveIncarnation) -> Vec<usize> {
-    let factories = live.node.stack.factories.iter().enumerate();
+    let factories = live.node().stack.factories.iter().enumerate();
     factories.filter(|(_, factory)| factory.manifest().wants_load).map(|(index, _)| index).collect()
 }
 
@@ -19,7 +19,7 @@ pub(super) fn start(live: &Arc<ActiveIncarnation>) -> io::Result<Option<JoinHand
     if wanting.is_empty() {
         return Ok(None);
     }
-    let name = format!("nw-{}-load", live.node.options.name);
+    let name = format!("nw-{}-load", live.node().options.name);
     let live = live.clone();
     std::thread::Builder::new().name(name).spawn(move || measure(&live, &wanting)).map(Some)
 }
@@ -51,7 +51,7 @@ fn measure(live: &ActiveIncarnation, wanting: &[usize]) {
     // CPU usage is computed from the difference between two readings.
     let groups = ControlGroups::of_this_process();
     let mut earlier = (groups.cpu(), Instant::now());
-    live.rest(sysinfo::MINIMUM_CPU_UPDATE_INTERVAL);
+    live.sleep(sysinfo::MINIMUM_CPU_UPDATE_INTERVAL);
     while !live.is_over() {
         system.refresh_specifics(what);
         let total = system.total_memory();
@@ -64,8 +64,8 @@ fn measure(live: &ActiveIncarnation, wanting: &[usize]) {
             memory_percent: groups.memory_percent(total).unwrap_or(used * 100.0),
         };
         for at in wanting {
-            live.mailboxes[*at].queue(ErasedInput::Load(sample));
+            live.mailbox(*at).queue(ErasedInput::Load(sample));
         }
-        live.rest(Duration::from_secs(1));
+        live.sleep(Duration::from_secs(1));
     }
 }

@@ -14,28 +14,32 @@
 //! Effects are performed in the order in which they were requested. If a protocol component fails, the node
 //! restarts as a new incarnation, because the component cannot keep its promises after losing its state.
 //!
-//! The module `component_thread` contains the driver's loop, and `cell` one turn of that loop. `mailbox` handles a
-//! component's inputs, `outbox` its effects, and `supervisor` the node's incarnations.
+//! | file | content |
+//! |---|---|
+//! | `handle` `calls` `call_queue` | the user's way in; the open calls; asynchronous calls that wait for room |
+//! | `supervisor` | the loop of a component's thread; restarts of components and of the node |
+//! | `node` | the state of a node and of its current incarnation, which routes inputs and effects |
+//! | `mailbox` `outbox` `router` | a component's inputs and one turn of its loop; its effects; where they go |
+//! | `network` `transport` | data from the links; the links over TCP |
+//! | `streams` | bulk data to and from files, peers and clients |
+//! | `disk` `directory` `disk_space` | disk operations; read-only directories; full disks |
+//! | `incarnation_number` | incarnation numbers, and the lock of the data directory |
+//! | `pool` `tasks` | threads for jobs; the executor of the user's futures |
+//! | `event_bus` `dead_letters` `recorder` `counters` | events; skipped inputs; traces; statistics |
+//! | `clock` `load` `load_limits` `allocator` `stop_signals` | the operating system |
 
-mod active_incarnation;
 mod allocator;
+mod call_queue;
 mod calls;
-mod cell;
 mod clock;
-mod component_thread;
 mod counters;
 mod dead_letters;
 mod directory;
 mod disk;
-mod disk_refusals;
-mod disk_reserve;
 mod disk_space;
 mod event_bus;
-mod events;
-mod gathered;
 mod handle;
 mod incarnation_number;
-mod lines;
 mod load;
 #[cfg(feature = "load")]
 mod load_limits;
@@ -43,12 +47,9 @@ mod mailbox;
 mod network;
 mod node;
 mod outbox;
-mod panics;
-mod polling;
 mod pool;
 mod recorder;
-mod request_totals;
-mod restart_budget;
+mod router;
 #[cfg(feature = "cli")]
 pub(crate) mod stop_signals;
 mod streams;
@@ -56,7 +57,6 @@ mod supervisor;
 mod tasks;
 #[cfg(test)]
 mod tests;
-mod timers;
 pub mod transport;
 
 #[cfg(feature = "ring")]
@@ -65,11 +65,12 @@ pub use allocator::use_one_arena;
 pub use calls::{CallResult, Pending};
 pub use counters::NodeCounters;
 pub use dead_letters::DeadLetter;
-pub use events::{ComponentRestarted, NodeRestarted};
-pub use handle::{Handle, Stopped};
+pub use handle::Handle;
 pub use incarnation_number::DirError;
 pub use node::ExitReason;
+pub use node::Stopped;
 pub use recorder::Recording;
+pub use supervisor::{ComponentRestarted, NodeRestarted};
 
 use crate::base::envelope::PRIVATE_MESSAGES;
 use crate::base::id::{Incarnation, Kind, NodeId};
@@ -251,7 +252,8 @@ impl BoundRuntime {
         self.start_with(drop)
     }
 
-    /// Starts the node. `announce` gets the way to call the node before any component runs.
+    /// Starts the node. Before any component runs, `announce` receives a [`Caller`] with which callbacks can call the
+    /// node.
     pub(crate) fn start_with(self, announce: impl FnOnce(Caller)) -> Result<Handle, RuntimeStartError> {
         let BoundRuntime { stack, options, incarnation_counter, first } = self;
         let name = options.name.clone();

@@ -1,29 +1,26 @@
-//! A component's outbox in the threaded driver.
+//! A component's outbox in the threaded driver, with the component's timers and open calls.
 //!
-//! Messages are encoded straight into the open block, and requests into the
-//! open batch. All other effects are queued. The queue is performed in order after
-//! the component has flushed, or as soon as a block is full. This combines as many
-//! messages as possible, and still gives the links work early.
+//! Messages are encoded straight into the open block, and requests into the open batch. All other effects are queued.
+//! The queue is performed in order after the component has flushed, or as soon as a block is full. This combines as
+//! many messages as possible, and still gives the links work early.
 //!
-//! **Bound.** The queue holds the effects of one drain of the mailbox; see
-//! [`super::cell`].
+//! **Bound.** The queue holds the effects of one drain of the mailbox; see [`super::mailbox`].
 
-use super::active_incarnation::ActiveIncarnation;
-use super::node::SupervisorEvent;
-use super::request_totals::RequestTotals;
-use super::timers::{Deadline, Timers};
-use crate::base::codec::{BatchBuilder, put_item};
+use super::router::Router;
+use crate::base::codec::{Batch, BatchBuilder, put_item};
 use crate::base::error::CallError;
 use crate::base::error::texts::NO_SUCH_COMPONENT;
 use crate::base::event::AnyEvent;
 use crate::base::id::{Incarnation, Kind};
 use crate::base::time::Time;
+use crate::component::effect::ErasedJob;
 use crate::component::{
-    AnyCall, ClusterClaim, DeliveredBatch, DiskOp, Erased, ErasedInput, Lane, Outbox, Progress, ReplyTo,
-    SENT_BYTES_MAX, SLACK, StreamId, StreamOp, Target, TimerId, To, Token, Unsent, effect::ErasedJob,
+    AnyCall, ClusterClaim, DeliveredBatch, DiskOp, Erased, ErasedInput, FailedRange, Lane, Outbox, Progress, ReplyTo,
+    SENT_BYTES_MAX, SLACK, StreamId, StreamOp, Target, TimerId, To, Token, Unsent,
 };
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
 /// A block or batch is sealed when it reaches this size. With its header and the
@@ -120,7 +117,7 @@ impl OutboxState {
     }
 
     /// Removes the restart count from an id. Returns `None` if the id is from before the last restart.
-    pub(super) fn own(&self, tagged: u64) -> Option<u64> {
+    pub(super) fn untagged(&self, tagged: u64) -> Option<u64> {
         (tag(tagged, self.restarts) == tagged).then_some(tagged & OWN)
     }
 
@@ -161,12 +158,12 @@ impl OutboxState {
 
     /// Seals the open block and batch, and performs all queued effects in order.
     /// Consecutive items for one component are sent together.
-    pub(super) fn perform(&mut self, live: &ActiveIncarnation) {
+    pub(super) fn perform(&mut self, router: &impl Router) {
         self.seal_batch();
         self.seal_block();
         while let Some(effect) = self.deferred.pop_front() {
             match effect {
-                PendingEffect::Block { to, lane, block } => live.network().push(to, lane, self.kind, block),
+                PendingEffect::Block { to, lane, block } => router.network().push(to, lane, self.kind, block),
                 PendingEffect::Item(to, item) => {
                     let deferred = &mut self.deferred;
                     let rest = std::iter::from_fn(|| {
@@ -176,11 +173,11 @@ impl OutboxState {
                             _ => None,
                         }
                     });
-                    live.send_and_run(to, &mut std::iter::once(item).chain(rest));
+                    router.send_and_run(to, &mut std::iter::once(item).chain(rest));
                 }
-                PendingEffect::Publish(event) => live.publish(event),
-                PendingEffect::Answer(to, answer) => live.answer(to, answer),
-                PendingEffect::Job(token, job) => live.job(self.me, token, job),
+                PendingEffect::Publish(event) => router.publish(event),
+                PendingEffect::Answer(to, answer) => router.answer(to, answer),
+                PendingEffect::Job(token, job) => router.job(self.me, token, job),
                 PendingEffect::Disk(token, op) => {
                     let mut ops = vec![(token, op)];
                     while let Some(PendingEffect::Disk(token, op)) =
@@ -188,22 +185,22 @@ impl OutboxState {
                     {
                         ops.push((token, op));
                     }
-                    live.disk(self.me, ops);
+                    router.disk(self.me, ops);
                 }
-                PendingEffect::Stream(id, op) => live.stream(self.me, id, op),
-                PendingEffect::Exclude(incarnation) => live.network().exclude(incarnation),
+                PendingEffect::Stream(id, op) => router.stream(self.me, id, op),
+                PendingEffect::Exclude(incarnation) => router.network().exclude(incarnation),
             }
         }
     }
 }
 
 /// The outbox of one run of a component.
-pub(super) struct ComponentOutbox<'a> {
+pub(super) struct ComponentOutbox<'a, R> {
     pub(super) state: &'a mut OutboxState,
-    pub(super) live: &'a ActiveIncarnation,
+    pub(super) router: &'a R,
 }
 
-impl ComponentOutbox<'_> {
+impl<R: Router> ComponentOutbox<'_, R> {
     fn defer(&mut self, effect: PendingEffect) {
         self.state.deferred.push_back(effect);
     }
@@ -220,7 +217,7 @@ impl ComponentOutbox<'_> {
         let reply_to = ReplyTo { component: self.state.kind, token: tagged };
         self.state.timers.set(Deadline::Call(tagged), self.state.now + timeout + slack);
         self.state.calls.insert(tagged, timeout);
-        if self.live.index(to).is_some() {
+        if self.router.index(to).is_some() {
             self.item(to, item(reply_to));
         } else {
             let refused = CallError::Refused(format!("this node {NO_SUCH_COMPONENT}"));
@@ -229,17 +226,17 @@ impl ComponentOutbox<'_> {
     }
 
     fn item(&mut self, to: Kind, item: ErasedInput) {
-        match self.live.index(to) {
+        match self.router.index(to) {
             Some(to) => {
                 self.state.seal_batch();
                 self.defer(PendingEffect::Item(to, item));
             }
-            None => self.live.unaddressed(to),
+            None => self.router.unaddressed(to),
         }
     }
 }
 
-impl Outbox for ComponentOutbox<'_> {
+impl<R: Router> Outbox for ComponentOutbox<'_, R> {
     fn send(&mut self, to: To, lane: Lane, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
         if self.state.addressed != Some((to, lane)) {
             self.state.seal_block();
@@ -253,16 +250,16 @@ impl Outbox for ComponentOutbox<'_> {
         }
         self.state.whole = self.state.block.len();
         if after >= SEAL_BYTES {
-            self.state.perform(self.live);
+            self.state.perform(self.router);
         }
         (after - before) as u64
     }
 
     fn deliver(&mut self, channel: Kind, batch: DeliveredBatch) {
         let (via, bytes) = (batch.via, batch.batch.run().len() as u64);
-        self.live.mark_as_delivery(self.state.me);
+        self.router.mark_as_delivery(self.state.me);
         self.item(channel, ErasedInput::Delivered(batch));
-        if self.live.index(channel).is_none() {
+        if self.router.index(channel).is_none() {
             self.consumed(via, channel, bytes); // The batch is dropped, so no consumer will report it.
         }
     }
@@ -272,9 +269,9 @@ impl Outbox for ComponentOutbox<'_> {
     }
 
     fn request(&mut self, via: Kind, target: Target, write: &mut dyn FnMut(&mut Vec<u8>)) {
-        let Some(to) = self.live.index(via) else {
-            self.live.unaddressed(via);
-            return self.publish(AnyEvent::new(Unsent::no_delivery(self.live.manifest(self.state.me).name)));
+        let Some(to) = self.router.index(via) else {
+            self.router.unaddressed(via);
+            return self.publish(AnyEvent::new(Unsent::no_delivery(self.router.manifest(self.state.me).name)));
         };
         if self.state.requested != Some((via, to, target)) {
             self.state.seal_batch();
@@ -296,8 +293,9 @@ impl Outbox for ComponentOutbox<'_> {
     }
 
     fn reply(&mut self, to: ReplyTo, value: Erased) {
-        // As items, the answers for one component arrive together, and wake its thread once.
-        self.defer(match self.live.index(to.component).filter(|_| to.component != ReplyTo::USER) {
+        // Answers to components are queued as inputs. Consecutive ones then arrive together, and wake the caller's
+        // thread only once.
+        self.defer(match self.router.index(to.component).filter(|_| to.component != ReplyTo::USER) {
             Some(caller) => PendingEffect::Item(caller, ErasedInput::Reply { token: to.token, value: Ok(value) }),
             None => PendingEffect::Answer(to, Ok(value)),
         });
@@ -336,7 +334,7 @@ impl Outbox for ComponentOutbox<'_> {
     }
 
     fn perform_effects(&mut self) {
-        self.state.perform(self.live);
+        self.state.perform(self.router);
     }
 
     fn wall_ms(&self, _: Time) -> u64 {
@@ -344,24 +342,155 @@ impl Outbox for ComponentOutbox<'_> {
     }
 
     fn announce(&mut self, claim: &ClusterClaim) {
-        if let Some(links) = self.live.network().links() {
+        if let Some(links) = self.router.network().links() {
             links.announce(claim.clone());
         }
     }
 
     fn note_claim(&mut self, peer: Incarnation, claim: &ClusterClaim) {
-        if let Some(links) = self.live.network().links() {
+        if let Some(links) = self.router.network().links() {
             links.note_claim(peer, claim);
         }
     }
 
     fn restart_above(&mut self, earlier: Incarnation) {
         let why = format!("the log knows its earlier run {earlier}, whose clock was ahead of today's");
-        let (incarnation, at_least) = (self.live.me, earlier.number.0.saturating_add(1));
-        self.live.node.notify(SupervisorEvent::Superseded { incarnation, at_least, why });
+        self.router.restart_node(earlier.number.0.saturating_add(1), why);
     }
 
     fn last_heard(&self, incarnation: Incarnation) -> Option<Time> {
-        self.live.network().last_heard(incarnation)
+        self.router.network().last_heard(incarnation)
+    }
+}
+
+/// Identifies a timer or the deadline of a call.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Deadline {
+    /// A timer of the component.
+    Timer(TimerId),
+    /// The deadline of a call.
+    Call(Token),
+}
+
+/// One component's timers and the deadlines of its calls.
+///
+/// Uses a heap with lazy removal: an entry that no longer matches the map was cancelled or set again, and is
+/// skipped. The heap is rebuilt when more than half of it is stale. So a timer that is set repeatedly, as in a
+/// failure detector, does not make the heap grow.
+#[derive(Debug, Default)]
+pub(super) struct Timers {
+    heap: BinaryHeap<Reverse<(Time, Deadline)>>,
+    set: BTreeMap<Deadline, Time>,
+}
+
+impl Timers {
+    pub(super) fn set(&mut self, due: Deadline, at: Time) {
+        self.set.insert(due, at);
+        self.heap.push(Reverse((at, due)));
+        if self.heap.len() > 32 && self.heap.len() > 2 * self.set.len() {
+            self.heap = self.set.iter().map(|(due, at)| Reverse((*at, *due))).collect();
+        }
+    }
+
+    /// Cancels `due`. Returns false if it was not set.
+    pub(super) fn cancel(&mut self, due: Deadline) -> bool {
+        self.set.remove(&due).is_some()
+    }
+
+    /// Returns the time of the earliest deadline.
+    pub(super) fn next(&mut self) -> Option<Time> {
+        while let Some(Reverse((at, due))) = self.heap.peek() {
+            if self.set.get(due) == Some(at) {
+                return Some(*at);
+            }
+            self.heap.pop();
+        }
+        None
+    }
+
+    /// Removes and returns the earliest deadline, if it has expired by `now`.
+    pub(super) fn due(&mut self, now: Time) -> Option<Deadline> {
+        if self.next()? > now {
+            return None;
+        }
+        let Reverse((_, due)) = self.heap.pop()?;
+        self.set.remove(&due);
+        Some(due)
+    }
+}
+
+/// Messages and bytes.
+type MessageCount = (u64, u64);
+
+/// Counts a component's broadcast requests across its restarts.
+///
+/// A delivery component counts a channel's requests for the whole incarnation, but a restarted component counts
+/// from one again. The difference is subtracted from each progress report.
+#[derive(Default)]
+pub(super) struct RequestTotals {
+    /// Per delivery component and target: the current total, and the total at the last restart.
+    counts: BTreeMap<(Kind, Target), (MessageCount, MessageCount)>,
+}
+
+impl RequestTotals {
+    pub(super) fn add(&mut self, via: Kind, target: Target, batch: &Batch) {
+        let ((messages, bytes), _) = self.counts.entry((via, target)).or_default();
+        *messages += u64::from(batch.count());
+        *bytes += batch.run().len() as u64;
+    }
+
+    pub(super) fn reset_after_failure(&mut self) {
+        for (all, before) in self.counts.values_mut() {
+            *before = *all;
+        }
+    }
+
+    /// Subtracts the requests made before the last restart from a progress report.
+    pub(super) fn own(&self, progress: Progress) -> Progress {
+        let Some((_, (messages, bytes))) = self.counts.get(&(progress.via, progress.target)) else { return progress };
+        let failed = progress.failed.filter(|failed| failed.last > *messages);
+        Progress {
+            delivered: progress.delivered.saturating_sub(*messages),
+            stable: progress.stable.saturating_sub(*messages),
+            released_bytes: progress.released_bytes.saturating_sub(*bytes),
+            failed: failed.map(|failed| FailedRange {
+                first: failed.first.saturating_sub(*messages).max(1),
+                last: failed.last - messages,
+                why: failed.why,
+            }),
+            ..progress
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn come_up_in_order_and_stale_ones_never() {
+        let mut timers = Timers::default();
+        let timer = |n| Deadline::Timer(TimerId(n));
+        timers.set(timer(1), Time(30));
+        timers.set(timer(2), Time(10));
+        timers.set(timer(3), Time(20));
+        timers.set(timer(2), Time(40)); // set again
+        assert!(timers.cancel(timer(3)));
+        assert!(!timers.cancel(timer(3)));
+        assert_eq!(timers.next(), Some(Time(30)));
+        assert_eq!(timers.due(Time(29)), None);
+        assert_eq!(timers.due(Time(50)), Some(timer(1)));
+        assert_eq!(timers.due(Time(50)), Some(timer(2)));
+        assert_eq!(timers.due(Time(50)), None);
+        assert_eq!(timers.next(), None);
+    }
+
+    #[test]
+    fn setting_one_timer_for_ever_keeps_the_heap_small() {
+        let mut timers = Timers::default();
+        for n in 0..10_000 {
+            timers.set(Deadline::Timer(TimerId(n % 3)), Time(n));
+        }
+        assert!(timers.heap.len() <= 64, "{} entries for 3 timers", timers.heap.len());
     }
 }

@@ -1,6 +1,7 @@
 //! Runs the user's futures on one thread per node. The thread starts with the first future.
 //!
-//! While further tasks are ready, the calls of a task wait for theirs. So one run of a component, and one frame, serves all.
+//! Calls are batched. While further tasks are ready, a task's call only enters the mailbox, and the component runs after
+//! these tasks were polled. So one run of a component, and one frame, serves the calls of many tasks.
 //!
 //! **Bound.** `NodeHandle::spawn` limits the number of tasks, and a task is in the queue at most once.
 
@@ -50,8 +51,9 @@ pub(super) fn on_task_thread() -> bool {
     RUNS_TASKS.get()
 }
 
-/// Returns whether a call that is polled with `waker` may wait for [`run_later`]. Another waker may belong to an executor inside
-/// the task, which would wait for the answer on this thread.
+/// Returns whether a call that is polled with `waker` may leave its component's run to [`run_later`]. That holds only
+/// for the running task's own waker. Any other may belong to an executor inside the task, which would block this thread
+/// until the answer comes.
 pub(super) fn gathers(waker: &Waker) -> bool {
     GATHERING.get() == Some(waker.data())
 }

@@ -18,7 +18,7 @@ use crate::component::{
 use std::time::{Duration, Instant};
 
 /// Timeout for events that a test expects.
-pub(super) const DEADLINE: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Runs an ignored test of this module in a process of its own, where no other test changes what it measures.
 fn run_alone(test: &str) {
@@ -92,7 +92,7 @@ impl NetComponent for Little {
 }
 
 /// Returns a factory of little components. `make` creates a new closure for each instance.
-pub(super) fn little<S>(manifest: Manifest, make: impl Fn() -> S + Send + Sync + 'static) -> Factory
+fn little<S>(manifest: Manifest, make: impl Fn() -> S + Send + Sync + 'static) -> Factory
 where
     S: FnMut(Input<'_, Little>, &mut Context<'_, Little>) -> Result<(), Fault> + Send + 'static,
 {
@@ -113,7 +113,7 @@ pub(super) fn question(to: &str, call: u64) -> AnyCall {
 }
 
 /// Calls another little component of the same node.
-pub(super) fn ask_another(cx: &mut Context<'_, Little>, to: &str, call: u64, timeout: Duration) {
+fn ask_another(cx: &mut Context<'_, Little>, to: &str, call: u64, timeout: Duration) {
     let deadline = cx.now() + timeout;
     cx.call_any(question(to, call), deadline, move |answer| Signal::Answered(call, None, answer));
 }
@@ -123,12 +123,12 @@ pub(super) fn ask(handle: &Handle, to: &str, call: u64) -> Result<u64, CallError
     ask_within(handle, to, call, DEADLINE)
 }
 
-pub(super) fn ask_within(handle: &Handle, to: &str, call: u64, timeout: Duration) -> Result<u64, CallError> {
+fn ask_within(handle: &Handle, to: &str, call: u64, timeout: Duration) -> Result<u64, CallError> {
     Pending::<Ask>::new(handle.send(question(to, call), timeout)).wait()
 }
 
 /// Calls a component and drops the answer.
-pub(super) fn post(handle: &Handle, to: &str, call: u64) {
+fn post(handle: &Handle, to: &str, call: u64) {
     drop(handle.send(question(to, call), DEADLINE));
 }
 

@@ -8,10 +8,10 @@
 use super::admission::ConnectionOrigin;
 use super::client_cipher::{ClientConnection, ClientSession, PlainBytes};
 use super::clock::TransportClock;
+use super::dial::remember_joiner;
 use super::dial::{configure, configure_link};
 use super::handshake::{self, HandshakeFailure, MAGIC};
 use super::hello::HandshakeHello;
-use super::member_addresses;
 use super::peer::lock;
 use super::planted::Mutant;
 use super::state::TransportState;
@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
 /// A handshake without progress for this long may be closed to make room for a new connection.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
-/// Of a planted bug.
+/// The handshake's deadline under a planted bug.
 const FOREVER: Duration = Duration::from_secs(3600);
 
 /// Accepts until the links stop.
@@ -52,8 +52,9 @@ pub(super) fn accept_loop(shared: &Arc<TransportState>, listener: &TcpListener) 
             shared.counters.refused("pushed out half-open");
         }
         let others = half_open.clone();
-        let welcome = move |shared: &Arc<TransportState>| welcome(shared, stream, remote, &others, id);
-        if let Err(error) = shared.thread_group.spawn(shared, "nw-accept", welcome) {
+        let serve_connection =
+            move |shared: &Arc<TransportState>| serve_connection(shared, stream, remote, &others, id);
+        if let Err(error) = shared.thread_group.spawn(shared, "nw-accept", serve_connection) {
             half_open.leave(id);
             log::warn!(target: "nodewright::link", "{remote} not served: {error}");
         }
@@ -68,7 +69,7 @@ enum ConnectionKind {
 }
 
 /// Detects the connection's protocol and serves the connection.
-fn welcome(
+fn serve_connection(
     shared: &Arc<TransportState>,
     stream: Arc<TcpStream>,
     remote: SocketAddr,
@@ -89,7 +90,7 @@ fn welcome(
         ConnectionKind::Link if session.is_none() => {
             let judge = |hello: HandshakeHello, key| {
                 (judged, is_foreign) = (Some(hello.incarnation), shared.is_foreign(&hello));
-                shared.judge(&hello, key, ConnectionOrigin::Accepted, remote)
+                shared.admit(&hello, key, ConnectionOrigin::Accepted, remote)
             };
             let members = || lock(&shared.registry).members(&shared.last_addresses);
             configure_link(&stream, shared)
@@ -128,7 +129,7 @@ fn welcome(
     match attached {
         Some((peer, reading)) => {
             let incarnation = reading.incarnation;
-            member_addresses::accepted(shared, incarnation.node);
+            remember_joiner(shared, incarnation.node);
             reading.run(shared, &peer);
             shared.ended_reading(incarnation);
         }

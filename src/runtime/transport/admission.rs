@@ -29,9 +29,9 @@ pub(super) const INCARNATION_MAX: u64 = 1 << 48;
 /// How long the start waits for the name server. Each dial asks again.
 const FIRST_LOOKUP: Duration = Duration::from_secs(1);
 /// Maximum number of member addresses sent to a joining node in one handshake.
-pub(super) const TOLD_MAX: usize = 256;
+pub(super) const SENT_MEMBERS_MAX: usize = 256;
 /// Maximum bytes of their host names. A handshake message has at most 60,000 bytes.
-const TOLD_HOST_BYTES_MAX: usize = 40_000;
+const SENT_HOST_BYTES_MAX: usize = 40_000;
 
 /// How a connection was opened.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -100,7 +100,8 @@ pub(super) struct PeerRegistry {
     clock: TransportClock,
     /// Whether a voter has a new host name, or a new address without one, which the joining nodes do not know yet.
     has_news_for_joiners: bool,
-    /// Whether a member has dialled this empty node, and no handshake has named the other members since.
+    /// Whether a member has dialled this node while it had no cluster, and no handshake has named the other members
+    /// since.
     misses_addresses: bool,
     pub(super) stopping: bool,
 }
@@ -182,7 +183,8 @@ impl PeerRegistry {
         self.mine.claim.as_ref().map_or(&[], |own| &own.members)
     }
 
-    /// Describes a peer that can be a member of this cluster, and returns its entry in the list of peers.
+    /// If the peer can be a member of this cluster: returns what it has said about itself, and its entry in the list of
+    /// peers.
     pub(super) fn sighting(&self, who: &PeerIdentity) -> Option<(Sighting, Option<PeerAddr>)> {
         let node = who.incarnation.node;
         let known = self.known.get(&node).filter(|known| known.may_vote && !self.is_other_cluster(known.cluster))?;
@@ -205,7 +207,8 @@ impl PeerRegistry {
     fn links_with(&self, hello: &HandshakeHello, via: ConnectionOrigin) -> bool {
         let Some((own, theirs)) = self.mine.claim.as_ref().zip(hello.claim.as_ref()) else { return true };
         if via != ConnectionOrigin::SeedNode {
-            // With a link, a trial would keep a member from its name or its slot.
+            // A trial restore of this cluster has the same node names. With a link, its node would take the name or the
+            // slot of a real member.
             return !theirs.is_trial_of(own);
         }
         // A new node dials the addresses from its seed node before its log has heard of that node's cluster.
@@ -246,7 +249,8 @@ impl PeerRegistry {
             let host = known.host.clone().or_else(|| slot?.configured.host_name());
             Some(MemberAddress { address, node: Some(*node), host })
         });
-        // A founder without peers dials nobody, so a new node must hear of it although it is down.
+        // An initial member without peers dials nobody. So a new node must learn its address even while it is down, and
+        // dial it later.
         let absent = self.member_ids().iter().filter(|node| !self.known.contains_key(node)).filter_map(|node| {
             let Sighting { address, host, .. } = last.sighting(*node)?;
             Some(MemberAddress { address, node: Some(*node), host })
@@ -260,10 +264,11 @@ impl PeerRegistry {
         // The joining node may have reached this node by an address that will not last.
         let (node, host) = (Some(self.mine.incarnation.node), self.mine.host.clone());
         let own = self.mine.listen.filter(|_| host.is_some()).map(|address| MemberAddress { address, node, host });
-        let (mut members, mut bytes) = (Vec::from_iter(met.into_iter().chain(unmet).chain(own).take(TOLD_MAX)), 0);
+        let (mut members, mut bytes) =
+            (Vec::from_iter(met.into_iter().chain(unmet).chain(own).take(SENT_MEMBERS_MAX)), 0);
         for member in &mut members {
             bytes += member.host.as_ref().map_or(0, String::len);
-            member.host.take_if(|_| bytes > TOLD_HOST_BYTES_MAX);
+            member.host.take_if(|_| bytes > SENT_HOST_BYTES_MAX);
         }
         members
     }
@@ -435,7 +440,8 @@ impl PeerRegistry {
         let theirs: Option<u64> = hello.claim.as_ref().and_then(|claim| claim.cluster);
         let is_rightful: bool =
             self.is_other_cluster(known.named_cluster) && theirs.is_some() && !self.is_other_cluster(theirs);
-        // A copy of a machine advertises the address of its original. After a true restart, the old link is closed or silent.
+        // A cloned machine advertises the address of its original, so an equal address does not prove a restart. After
+        // a true restart, the old link is closed or silent.
         if running && !is_rightful && (known.listen != listen || known.boot != hello.boot) {
             return Err(self.clash(hello, here(), remote));
         }
@@ -503,7 +509,8 @@ impl PeerRegistry {
             bound,
             incarnation: hello.incarnation,
         };
-        // A slot stays bound, so an outdated address of its name must not bind it.
+        // A slot stays bound to its first node. So a node that an outdated DNS entry leads to, and whose name belongs
+        // to another slot, must not bind it.
         if !slot.has_name_of(hello)
             && slot.configured.host_name().is_some()
             && self.slots.iter().any(|it| it.has_name_of(hello))
@@ -555,7 +562,8 @@ impl PeerRegistry {
         }
     }
 
-    /// Describes a connected voter that a new incarnation of this node would find no slot for.
+    /// Describes a connected voter that has moved away from its configured address. After a restart, this node would
+    /// find no slot for it.
     pub(super) fn moved_voter(&self) -> Option<String> {
         // A node's name finds its slot at any address, and a host's name may have moved with it.
         let is_fixed = |address: &PeerAddr| address.name.is_none() && address.host.parse::<IpAddr>().is_ok();

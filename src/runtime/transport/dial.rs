@@ -1,14 +1,17 @@
-//! Outgoing connections. There is one thread for each voter's slot, or one for all seed nodes of an observer.
-//! The thread dials while there is no session, and then becomes the reader of the session that it opened.
+//! Outgoing connections. There is one thread for each voter's slot, one for all seed nodes of an observer, and one for
+//! each address that a joining node knows (see [`super::member_addresses`]). The thread dials while there is no
+//! session, and then becomes the reader of the session that it opened.
 
 use super::admission::ConnectionOrigin;
 use super::config::{PeerAddr, Security};
 use super::handshake::{self, HandshakeFailure};
+use super::hello::MemberAddress;
 use super::hello::{HandshakeError, HelloRole};
-use super::member_addresses::{self, LOOKUP_PAUSE};
 use super::peer::lock;
 use super::state::TransportState;
 use crate::base::id::NodeId;
+use crate::component::PeerRole;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -17,11 +20,17 @@ use std::time::{Duration, Instant};
 /// Number of attempts at one seed node before the next is tried.
 const SEED_NODE_ATTEMPTS: u32 = 3;
 /// The node with the lower id waits this long, so that the other node redials first.
-const COURTESY: Duration = Duration::from_millis(100);
+const VOTER_REDIAL_DELAY: Duration = Duration::from_millis(100);
 
 /// Maximum unsent bytes in the kernel's socket buffer. Further data waits in the link core, where heartbeats can
 /// overtake it.
 const NOT_SENT_BYTES_MAX: u32 = 256 << 10;
+/// Between two joining nodes, the node with the lower id waits this long before it redials.
+const JOINER_REDIAL_DELAY: Duration = Duration::from_secs(1);
+/// Time between two looks at whether the log has named its cluster.
+const CLAIM_POLL: Duration = Duration::from_millis(10);
+/// Time between two lookups of a name that has led to a node which does not advertise it.
+const LOOKUP_PAUSE: Duration = Duration::from_secs(2);
 
 /// How an attempt ended.
 pub(super) enum DialResult {
@@ -46,7 +55,7 @@ pub(super) fn slot_loop(shared: &Arc<TransportState>, slot: usize) {
         let (configured, sessions) = (lock(&shared.registry).slots[slot].configured.clone(), peer.sessions());
         if sessions > 0 && peer.who().is_some_and(|who| who.incarnation.node > shared.mine.incarnation.node) {
             // Both sides notice a lost connection at the same moment.
-            if !shared.thread_group.pause(COURTESY) {
+            if !shared.thread_group.pause(VOTER_REDIAL_DELAY) {
                 return;
             }
             if peer.linked() {
@@ -175,18 +184,20 @@ fn attempt(
     configure_link(&stream, shared)?;
     let dialling = Dialling::begin(shared, via);
     let deadline = Instant::now() + shared.limits.handshake_timeout;
-    let (mut judged, mut is_foreign, mut is_astray) = (None, false, false);
+    let (mut judged, mut is_foreign, mut is_unadvertised) = (None, false, false);
     let (mut mine, members) = (shared.hello(), shared.members());
     let linked = lock(&shared.registry).linked_members();
     let is_former = shared.last_addresses.is_former(to, &members, &linked);
-    // This node misses no member here, so it gives the address's new owner no reason for a fence.
+    // No member of this cluster is expected at this address any more. So send no members: if a node of another cluster
+    // has the address now, it must not find its id in the list, take that for a split brain, and stop serving.
     mine.claim.iter_mut().filter(|_| is_former).for_each(|claim| claim.members.clear());
     let agreed = handshake::dial(&stream, &shared.secrets.valid().0, &mine, deadline, |hello, key| {
         (judged, *met) = (Some(hello.incarnation), Some(hello.incarnation.node));
         is_foreign = shared.is_foreign(&hello);
-        is_astray = to.host_name().is_some_and(|name| Some(name) != hello.host);
-        // A new node enters the first cluster that reaches it, and this address may have been meant for another node.
-        // A node that is meant for this cluster dials it by itself.
+        is_unadvertised = to.host_name().is_some_and(|name| Some(name) != hello.host);
+        // A node without a cluster enters the first one that reaches it, but this address may have a new owner that is
+        // meant for another cluster. So link with such a node only if it is a member that has lost its disk, at its old
+        // address. A new node that is meant for this cluster dials it by itself.
         let is_new = hello.claim.as_ref().is_some_and(|it| it.cluster.is_none());
         let has_other_name = hello.host.as_ref().is_some_and(|host| !to.is_at(host, to.port));
         let node = hello.incarnation.node;
@@ -196,10 +207,11 @@ fn attempt(
         if is_new && is_unwanted && hello.boot != mine.boot || is_foreign && is_former {
             return Err(HandshakeError::OtherCluster);
         }
-        shared.judge(&hello, key, via, address)
+        shared.admit(&hello, key, via, address)
     })
     .map_err(|failure| failure.between(is_foreign));
-    // A member may have started with the wrong directory, and return with the right one.
+    // A member may have started with the wrong directory, and return with the right one. So an address counts as
+    // foreign only while no member is missing.
     let is_certain = if is_foreign { lock(&shared.registry).has_all_members() } else { agreed.is_ok() };
     if is_certain {
         shared.member_addresses.set_foreign(to, is_foreign);
@@ -207,7 +219,7 @@ fn attempt(
     let is_reached = matches!(agreed, Ok(_) | Err(HandshakeFailure::Refusing(HandshakeError::OtherDial)));
     let attached = agreed.map(|mut agreed| {
         if !is_foreign {
-            member_addresses::told(shared, std::mem::take(&mut agreed.told));
+            dial_members(shared, std::mem::take(&mut agreed.told));
         }
         if let ConnectionOrigin::Slot { .. } = via {
             agreed.judged.peer.accepted.wait_for_all(deadline);
@@ -223,8 +235,9 @@ fn attempt(
     })?;
     let begun = Instant::now();
     match attached {
-        // The name may soon lead to another member, so its thread must stay free to look it up.
-        Some((peer, reading)) if is_astray && shared.mine.role == HelloRole::Joiner => {
+        // The peer does not advertise the dialled name, so the name may soon lead to another member. Read on another
+        // thread, so that this one stays free to look the name up.
+        Some((peer, reading)) if is_unadvertised && shared.mine.role == HelloRole::Joiner => {
             let reader = peer.clone();
             if shared.thread_group.spawn(shared, "nw-join", move |shared| reading.run(shared, &reader)).is_err() {
                 peer.stop();
@@ -306,7 +319,7 @@ impl DialBackoff {
 
     /// Returns the pause after a session. A long session resets the backoff. A very short session counts as a
     /// failed attempt.
-    pub(super) fn after_session(&mut self, lasted: Duration) -> Duration {
+    fn after_session(&mut self, lasted: Duration) -> Duration {
         if lasted < self.first {
             return self.next(false);
         }
@@ -320,5 +333,110 @@ impl DialBackoff {
             self.next = (self.next * 2).min(self.max);
         }
         pause.mul_f64(0.5 + self.rng.f64() / 2.0)
+    }
+}
+
+/// Starts dialling a new address, unless the address limit is reached.
+pub(super) fn start_dialling(shared: &Arc<TransportState>, address: PeerAddr, node: Option<NodeId>) {
+    if node == Some(shared.mine.incarnation.node) || !shared.member_addresses.add(&address) {
+        return;
+    }
+    node.into_iter().for_each(|node| shared.last_addresses.leads_to(&address, node, &shared.members()));
+    shared.member_addresses.with_host_names(|names| lock(&shared.registry).list_hosts(names));
+    spawn_dialler(shared, move |shared| keep_linked(shared, &address, node));
+}
+
+/// On a joining node with a log: starts to dial a later joiner that has dialled this node. If that joiner loses its
+/// disk, it forgets all addresses, and depends on being dialled.
+pub(super) fn remember_joiner(shared: &Arc<TransportState>, node: NodeId) {
+    let who = lock(&shared.registry).peer(node).and_then(|peer| peer.who());
+    let are_joiners = shared.mine.role == HelloRole::Joiner && who.is_some_and(|who| who.role == PeerRole::Joiner);
+    let Some(sighting) = shared.last_addresses.sighting(node).filter(|_| are_joiners) else { return };
+    // Only the side that dials learns the members' addresses, and an initial member without peers dials nobody. So an
+    // empty node dials back, although it is linked already.
+    if lock(&shared.registry).ask_for_members(node) {
+        start_dialling(shared, sighting.advertised(), None);
+    } else if shared.has_cluster() {
+        start_dialling(shared, sighting.advertised(), Some(node));
+    }
+}
+
+fn spawn_dialler(shared: &Arc<TransportState>, work: impl FnOnce(&Arc<TransportState>) + Send + 'static) {
+    let spawned = shared.thread_group.spawn(shared, "nw-join", work);
+    if let Err(error) = spawned {
+        log::warn!(target: "nodewright::link", "a member is not dialled: {error}");
+    }
+}
+
+/// Starts dialling the addresses received from a member.
+fn dial_members(shared: &Arc<TransportState>, told: Vec<MemberAddress>) {
+    lock(&shared.registry).was_told_members();
+    let mut named = Vec::new();
+    for MemberAddress { address, node, host } in told {
+        match host.and_then(|host| format!("{host}:{}", address.port()).parse::<PeerAddr>().ok()) {
+            Some(name) => named.push((name, address, node)),
+            None => start_dialling(shared, address.into(), node),
+        }
+    }
+    named.iter().for_each(|(name, _, node)| start_dialling(shared, name.clone(), *node));
+    if named.is_empty() {
+        return;
+    }
+    // A name may mean nothing on this machine, or something else. Its lookup can take long, and a link waits for this thread.
+    spawn_dialler(shared, move |shared| {
+        let is_reached = |node: NodeId| lock(&shared.registry).peer(node).is_some_and(|peer| peer.linked());
+        for (name, address, node) in named {
+            if !node.is_some_and(is_reached) && !name.resolve().contains(&address) {
+                start_dialling(shared, address.into(), node);
+            }
+        }
+    });
+}
+
+/// Keeps the member at an address connected.
+fn keep_linked(shared: &Arc<TransportState>, address: &PeerAddr, mut node: Option<NodeId>) {
+    let salt = address.host.bytes().fold(u64::from(address.port), |salt, byte| salt.rotate_left(7) ^ u64::from(byte));
+    let mut pauses = DialBackoff::new(shared, salt);
+    while lock(&shared.registry).awaits_claim() {
+        if !shared.thread_group.pause(CLAIM_POLL) {
+            return;
+        }
+    }
+    let is_name = address.host_name().is_some();
+    let look_up = || BTreeSet::from_iter(address.resolve());
+    // The addresses that the name had at the last dial. Unless the member advertises the name, only these tie the name
+    // to that member.
+    let mut resolved = BTreeSet::new();
+    loop {
+        let peer = node.and_then(|node| lock(&shared.registry).peer(node));
+        if let Some(peer) = peer.filter(|peer| peer.linked()) {
+            if !is_name || node.is_some_and(|node| lock(&shared.registry).advertises(node, &address.host)) {
+                peer.wait_unlinked();
+            } else {
+                peer.wait_closed(Instant::now() + LOOKUP_PAUSE);
+                // Behind a load balancer, the node that has answered may be new as well.
+                node = node.filter(|_| look_up() == resolved && shared.has_cluster());
+            }
+            let other = peer.who().filter(|who| who.role == PeerRole::Joiner).map(|who| who.incarnation.node);
+            let pause =
+                if other > Some(shared.mine.incarnation.node) { JOINER_REDIAL_DELAY } else { pauses.next(true) };
+            if !shared.thread_group.pause(pause) {
+                return;
+            }
+            continue;
+        }
+        resolved = look_up();
+        let pause = match dial(shared, address, ConnectionOrigin::SeedNode, &mut node) {
+            DialResult::Session { lasted } => pauses.after_session(lasted),
+            DialResult::Failed { .. } => pauses.next(false),
+            DialResult::Myself if !is_name || shared.mine.host.as_ref() == Some(&address.host) => return,
+            DialResult::Myself => {
+                while shared.thread_group.pause(LOOKUP_PAUSE) && look_up() == resolved && shared.has_cluster() {}
+                Duration::ZERO
+            }
+        };
+        if !shared.thread_group.pause(pause) {
+            return;
+        }
     }
 }

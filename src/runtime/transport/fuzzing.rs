@@ -3,8 +3,7 @@
 use super::handshake::{HandshakeFailure, HandshakeResult, MAGIC, accept, dial};
 use super::hello::{DialerAnswer, HandshakeAnswer, HandshakeError, HandshakeHello, HelloRole, WIRE_VERSION};
 use super::keys::{ClusterSecret, KeyPair, PublicKey};
-use super::reader::{FrameParser, RecordBuffer};
-use super::record_cipher::RecordCipher;
+use super::records::{FrameParser, RecordBuffer, RecordCipher};
 use super::{Credentials, Security};
 use crate::base::codec::fuzzing::stays_itself;
 use crate::base::id::{Incarnation, NodeId};
@@ -23,7 +22,7 @@ pub fn frames(input: &[u8]) {
 }
 
 /// Checks that `split` finds the same frames regardless of the read sizes.
-pub(super) fn frames_by(input: &[u8], split: impl Fn(&mut FrameParser) -> bool) {
+fn frames_by(input: &[u8], split: impl Fn(&mut FrameParser) -> bool) {
     let Some((&seed, stream)) = input.split_first() else { return };
     let whole = read(stream, &split, || usize::MAX);
     let mut rng = fastrand::Rng::with_seed(seed.into());

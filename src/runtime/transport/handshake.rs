@@ -15,15 +15,15 @@ use super::hello::{
 };
 use super::keys::{ClusterSecret, PublicKey, resolver};
 use super::planted::Mutant;
-use super::record_cipher::{DecryptError, RecordCipher};
-use super::wire::DeadlineSocket;
+use super::records::{DecryptError, RecordCipher};
 use crate::component::ClusterClaim;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use snow::params::NoiseParams;
 use snow::{Builder, HandshakeState};
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The first bytes of a link's connection.
 pub(super) const MAGIC: [u8; 4] = [0xD7, b'N', b'W', b'L'];
@@ -31,6 +31,11 @@ const PREAMBLE: usize = MAGIC.len() + 2;
 /// The first message is an ephemeral key and a tag.
 const FIRST_BYTES_MAX: usize = 128;
 const MESSAGE_BYTES_MAX: usize = 60_000;
+/// Status codes that the accepting side sends unencrypted in its preamble.
+const GO_ON: u8 = 0;
+const OTHER_VERSION: u8 = 1;
+const OTHER_MODE: u8 = 2;
+const OTHER_SECRET: u8 = 3;
 
 /// The reason why a handshake failed.
 #[derive(Debug)]
@@ -124,12 +129,6 @@ impl SealMode {
         [SealMode::Plain, SealMode::AesGcm, SealMode::ChaChaPoly].into_iter().find(|mode| *mode as u8 == byte)
     }
 }
-
-/// Status codes that the accepting side sends unencrypted in its preamble.
-const GO_ON: u8 = 0;
-const OTHER_VERSION: u8 = 1;
-const OTHER_MODE: u8 = 2;
-const OTHER_SECRET: u8 = 3;
 
 /// The dialling side. `judge` decides on the other side's hello; `stream` has
 /// sent nothing yet.
@@ -372,6 +371,56 @@ impl HandshakeCipher {
             HandshakeCipher::Noise(state) => RecordCipher::noise(*state),
             HandshakeCipher::Plain => Ok(RecordCipher::Plain),
         }
+    }
+}
+
+/// A socket with one deadline for all reads and writes. A handshake message is a two-byte length, followed by the
+/// message.
+pub(super) struct DeadlineSocket<'a> {
+    pub(super) stream: &'a TcpStream,
+    pub(super) deadline: Instant,
+}
+
+impl DeadlineSocket<'_> {
+    pub(super) fn read(&mut self, mut into: &mut [u8]) -> io::Result<()> {
+        while !into.is_empty() {
+            let left = self.deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            self.stream.set_read_timeout(Some(left))?;
+            match (&mut &*self.stream).read(into) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(read) => into = &mut into[read..],
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    fn read_array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+        let mut bytes = [0; N];
+        self.read(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// Reads the next message. Returns `None` if it is longer than `bytes_max`.
+    pub(super) fn read_message(&mut self, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
+        let length = usize::from(u16::from_le_bytes(self.read_array()?));
+        if length > bytes_max {
+            return Ok(None);
+        }
+        // At most 64 KiB per connection, and the number of half-open connections is limited.
+        let mut message = vec![0; length];
+        self.read(&mut message)?;
+        Ok(Some(message))
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let left = self.deadline.saturating_duration_since(Instant::now());
+        self.stream.set_write_timeout(Some(left.max(Duration::from_millis(1))))?;
+        (&mut &*self.stream).write_all(bytes)
     }
 }
 

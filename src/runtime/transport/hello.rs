@@ -71,7 +71,7 @@ pub(super) struct HandshakeHello {
 impl HandshakeHello {
     /// Returns the advertised address, if that has a host name.
     pub(super) fn own_name(&self) -> Option<String> {
-        Some(spelled(self.host.as_ref()?, self.listen?.port()))
+        Some(normalized(self.host.as_ref()?, self.listen?.port()))
     }
 
     /// Returns whether two nodes with logs are meant for different clusters. Their lists show that before any id does.
@@ -85,7 +85,8 @@ impl HandshakeHello {
             !hello.listed_hosts.is_empty() && (hello.role != HelloRole::Joiner || has_learned)
         };
         let both_have_lists = has_list(self, own, other) && has_list(other, theirs, self);
-        // A member that has joined keeps the names of removed members. So an empty founder must share a peer's name.
+        // A member that has joined later still lists the names of removed members, and a new cluster may reuse such a
+        // name. So if the only shared name is the own name of a node that is about to bootstrap, that proves nothing.
         let is_reused = |host: &String, founder: &HandshakeHello, claim: &ClusterClaim, peer: &HandshakeHello| {
             let own = founder.own_name();
             let is_own = |it: &String| own.as_ref() == Some(it);
@@ -102,7 +103,7 @@ impl HandshakeHello {
 }
 
 /// Returns a host and its port in the one spelling of [`HandshakeHello::listed_hosts`].
-pub(super) fn spelled(host: &str, port: u16) -> String {
+pub(super) fn normalized(host: &str, port: u16) -> String {
     format!("{}:{port}", host.trim_end_matches('.').to_ascii_lowercase())
 }
 
@@ -265,8 +266,8 @@ pub enum HandshakeError {
 }
 
 impl HandshakeError {
-    /// Returns the refusal for a peer that `is_foreign`. Two clusters may use the same names for their nodes, so what one
-    /// knows of a name must not restart or fence a node of the other.
+    /// Replaces the refusals that concern a node's id by `OtherCluster`, if the peer `is_foreign`. Two clusters may use
+    /// the same names for their nodes, so what one knows of a name must not restart or stop a node of the other.
     pub(super) fn between(self, is_foreign: bool) -> Self {
         use HandshakeError::{Ended, NameClash, OtherCluster, Superseded};
         match self {

@@ -1,11 +1,11 @@
-//! Where this node last met each peer, and who has had each name or address.
+//! Where this node last met each peer, and which node was last at each *place*: a host name or an IP address, with a port.
 //!
 //! Lists of peers outlive their members, and a machine may be reused for another cluster with the same secret and the
 //! same names of nodes. So an id alone does not show a member that has lost its disk: it must also be in its *place*.
 //! `cluster recover` reads the file, too, to ask whether the cluster still runs.
 
 use super::config::PeerAddr;
-use super::hello::spelled;
+use super::hello::normalized;
 use super::peer::lock;
 use super::private;
 use crate::base::id::NodeId;
@@ -53,7 +53,7 @@ struct Records {
     places: BTreeMap<String, Holder>,
 }
 
-/// See the module.
+/// The records of one node, and their file.
 #[derive(Debug)]
 pub(super) struct LastAddresses {
     file: Option<PathBuf>,
@@ -108,8 +108,9 @@ impl LastAddresses {
         lock(&self.records).nodes.get(&node.0).cloned()
     }
 
-    /// Returns whether no member can be missed at an address: its last node is none of the `members`, or has left it
-    /// and is among the `linked` ones. In doubt, a needless fence is better than a missing one.
+    /// Returns whether no member is expected at an address any more: its last node is none of the `members`, or has
+    /// moved and is among the `linked` ones. In doubt the result is `false`, because stopping a node needlessly is
+    /// better than missing a split brain.
     pub(super) fn is_former(&self, address: &PeerAddr, members: &[NodeId], linked: &[NodeId]) -> bool {
         let holder = lock(&self.records).places.get(&place(address)).copied().filter(|_| !members.is_empty());
         holder.is_some_and(|Holder { node, has_left }| !members.contains(&node) || has_left && linked.contains(&node))
@@ -118,7 +119,7 @@ impl LastAddresses {
     /// Returns whether a node was last at this address, and advertised this `host`; or nothing is known of it.
     pub(super) fn is_place_of(&self, address: &PeerAddr, node: NodeId, host: Option<&str>) -> bool {
         let records = lock(&self.records);
-        let (last, spelling) = (records.nodes.get(&node.0), |host: &str| spelled(host, 0));
+        let (last, spelling) = (records.nodes.get(&node.0), |host: &str| normalized(host, 0));
         last.is_none_or(|last| last.host.as_deref().map(spelling) == host.map(spelling))
             && records.places.get(&place(address)).map_or(last.is_none(), |it| *it == Holder { node, has_left: false })
     }
@@ -137,7 +138,7 @@ impl LastAddresses {
 }
 
 fn place(address: &PeerAddr) -> String {
-    spelled(&address.host, address.port)
+    normalized(&address.host, address.port)
 }
 
 fn is_ip(place: &str) -> bool {

@@ -12,18 +12,24 @@
 //! Each peer has one writer thread, and one reader thread per session. The thread that dials a voter becomes the
 //! reader. If the writer is idle, a small block is written directly by the thread that pushes it. When a session
 //! ends, the link resumes on the next session. A link ends only when the peer restarts, is excluded or leaves.
+//!
+//! | file | content |
+//! |---|---|
+//! | `links` `config` | the handle for the runtime; settings |
+//! | `accept` `dial` `thread_group` | the threads that accept and open connections |
+//! | `handshake` `hello` `admission` `refusals` | the handshake; its messages; who may connect; recent refusals |
+//! | `state` `peer` `records` | sessions and their readers; one peer and its writer; encrypted records |
+//! | `peer_list` `member_addresses` `last_addresses` | the configured peers; those that a joining node learns; where peers were met |
+//! | `keys` `secrets` `private` | keys and secrets; their rotation; files that only their owner can read |
+//! | `client` `client_cipher` | a client's end of a link; encryption for clients of other protocols |
 
 mod accept;
 mod admission;
-mod at_once;
-mod bound;
 pub mod client;
 mod client_cipher;
 mod clock;
 mod config;
-mod counters;
 mod dial;
-mod file_lock;
 #[cfg(feature = "lab")]
 pub mod fuzzing;
 mod handshake;
@@ -32,22 +38,16 @@ pub mod keys;
 mod last_addresses;
 mod links;
 mod member_addresses;
-mod open_handshakes;
 mod peer;
 mod peer_list;
 mod planted;
 pub mod private;
-mod reader;
-mod record_cipher;
+mod records;
 mod refusals;
 mod secrets;
 mod state;
 mod thread_group;
-mod wire;
-mod writer;
 
-pub(crate) use at_once::send_at_once;
-pub use bound::BoundLinks;
 pub use client_cipher::{ClientCipher, ClientConnection, ClientSession, PlainBytes};
 pub use clock::TransportClock;
 #[cfg(feature = "sharing")]
@@ -56,16 +56,16 @@ pub use config::{
     Config, Credentials, FrameDirection, FrameObserver, LinkStartError, PeerAddr, PeerAddrError, Security,
     TransportLimits,
 };
-pub use counters::TransportCounters;
-pub(crate) use file_lock::FileLock;
 pub use hello::HandshakeError;
 #[cfg(all(feature = "cli", feature = "ring"))]
 pub(crate) use last_addresses::LAST_ADDRESSES;
 pub(crate) use last_addresses::last_addresses;
-pub use links::{Links, Prepared};
-pub use member_addresses::known_members;
+pub use links::{BoundLinks, Links, Prepared, TransportCounters};
 #[cfg(feature = "lab")]
-pub use {counters::PeerInfo, links::Disconnect};
+pub use links::{Disconnect, PeerInfo};
+pub use member_addresses::known_members;
+pub(crate) use peer::send_at_once;
+pub(crate) use private::FileLock;
 
 use crate::base::id::{Incarnation, Kind};
 use crate::component::{ClusterMet, Lane, PeerChange};
@@ -76,7 +76,7 @@ pub trait LinkEvents: Send + Sync + 'static {
     /// Receives the blocks of one socket read, in order. `credits` holds the number of bytes that `from`
     /// acknowledged, per sending component.
     fn received(&self, from: Incarnation, blocks: &mut Vec<ReceivedBlock>, credits: &[(Kind, u64)]);
-    /// A peer's incarnation joined or ended. All `received` calls for an incarnation happen between its `Joined`
+    /// A peer's incarnation joined or ended. All `received` calls for an incarnation happen between its `Known`
     /// and its `Ended`.
     fn peer(&self, change: PeerChange);
     /// Takes over a connection whose first bytes belong to a client protocol.

@@ -1,27 +1,49 @@
 //! One peer: the link core between a reader and a writer.
 //!
 //! Three locks, taken in this order and never the other way round:
-//! 1. `gate` is held during calls to the sink. So the data of a session is reported before the next `Joined` or
-//!    `Ended`, and an old reader cannot deliver data after these events.
+//!
+//! 1. `gate` is held during calls to the sink. So the data of a session is reported before the next `Known` or `Ended`,
+//!    and an old reader cannot deliver data after these events.
 //! 2. `transmit` protects the write half of the socket, so records are sent in the order of their nonces.
-//! 3. `state` protects the link core, shared by the reader, the writer and pushing threads. The core does no I/O,
-//!    so the lock is held briefly. A channel would add the thread switch that the writer bypass avoids.
+//! 3. `state` protects the link core, shared by the reader, the writer and pushing threads. The core does no I/O, so
+//!    the lock is held briefly. A channel would add the thread switch that the writer bypass avoids.
+//!
+//! # Writing
+//!
+//! The writer combines the queued frames, encrypts them once and writes them once.
+//!
+//! The writer thread sleeps until the link has data, and then writes until the link is empty. While the writer is
+//! idle, a thread that pushes a small block writes it directly (the *bypass*). Data that does not fit into the
+//! socket immediately is left to the writer. Each thread checks the link again after releasing the write half,
+//! so no data is forgotten.
 
 use super::ReceivedBlock;
 use super::clock::TransportClock;
 use super::config::{FrameDirection, FrameObserver};
 use super::keys::ClusterSecret;
-use super::open_handshakes::OpenHandshakes;
-use super::record_cipher::RecordCipher;
-use super::writer::{BYPASS_BYTES, SendState};
+use super::records::{DecryptError, RecordCipher};
 use crate::base::id::{Incarnation, Kind};
 use crate::base::time::Time;
 use crate::component::{EndReason, Lane, PeerRole};
 use crate::protocol::link::{self, FrameHeader, FrameKind, FrameVerdict, Link, LinkCounters, SessionKind};
 use bytes::Bytes;
+use socket2::SockRef;
+use std::io::{self, ErrorKind, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::time::{Duration, Instant};
+
+/// If fewer bytes than this are queued, the pushing thread writes them itself. This avoids waking the writer,
+/// which costs about 20 us.
+const BYPASS_BYTES: usize = 4 << 10;
+/// Bytes that the writer encrypts and writes at once: a few records, which fit into the processor's cache.
+const WRITE_BYTES: usize = 128 << 10;
+/// A block of this size gets records of its own. An additional record costs less than a copy of the block.
+const OWN_RECORD_BYTES: usize = 16 << 10;
+/// The time that a peer gets to take a `Leave` frame, even after the deadline of the leave.
+pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Locks a mutex and ignores poisoning: the protected data is plain and stays usable after a panic.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -75,17 +97,17 @@ pub(super) struct PeerLink {
 #[derive(Debug)]
 pub(super) struct PeerLinkState {
     pub(super) link: Link,
-    pub(super) epochs: u64,
+    epochs: u64,
     pub(super) socket: Option<Arc<TcpStream>>,
     pub(super) who: Option<PeerIdentity>,
     /// The cluster secret that has opened the session.
     secret: Option<ClusterSecret>,
     /// `Some` while the writer sleeps. The inner value is its wake-up time, if any.
-    pub(super) parked: Option<Option<Time>>,
+    parked: Option<Option<Time>>,
     /// A record was written only partly because the socket was full. The writer must finish it.
     pub(super) leftover: bool,
     /// An ended incarnation that still has to be reported to the sink.
-    pub(super) untold: Option<(Incarnation, EndReason)>,
+    pub(super) unreported_end: Option<(Incarnation, EndReason)>,
     /// Whether a thread has claimed the write loop.
     pub(super) writer: bool,
     /// Whether `leave` waits for acknowledgements. Without this flag, every acknowledgement would also wake the
@@ -109,7 +131,7 @@ impl PeerLink {
                 secret: None,
                 parked: None,
                 leftover: false,
-                untold: None,
+                unreported_end: None,
                 writer: false,
                 leaving: false,
                 stopped: false,
@@ -165,7 +187,7 @@ impl PeerLink {
                 return;
             }
             if !short || state.link.unsent_bytes() >= BYPASS_BYTES {
-                self.poke(&mut state, self.clock.now());
+                self.wake_writer(&mut state, self.clock.now());
                 return;
             }
         }
@@ -173,7 +195,7 @@ impl PeerLink {
     }
 
     /// Wakes the writer if there is work before its planned wake-up time.
-    pub(super) fn poke(&self, state: &mut PeerLinkState, now: Time) {
+    fn wake_writer(&self, state: &mut PeerLinkState, now: Time) {
         let Some(until) = state.parked else { return };
         let sooner = |at| until.is_none_or(|until| at < until);
         if state.leftover || state.link.ready(now) || state.link.deadline().is_some_and(sooner) {
@@ -200,8 +222,8 @@ impl PeerLink {
             SessionKind::NodeRestarted { old } => begun.ended.push((old, EndReason::Restarted)),
             SessionKind::First | SessionKind::Resumed => {}
         }
-        if let Some(untold) = state.untold.take() {
-            begun.ended.insert(0, untold);
+        if let Some(unreported_end) = state.unreported_end.take() {
+            begun.ended.insert(0, unreported_end);
         }
         if begun.joined {
             self.heard.store(0, Ordering::Relaxed);
@@ -213,7 +235,7 @@ impl PeerLink {
         state.socket = Some(connection.socket.clone());
         *transmit = SendState::begin(epoch, connection);
         drop(transmit);
-        self.poke(&mut state, self.clock.now());
+        self.wake_writer(&mut state, self.clock.now());
         self.change.notify_all();
         Some(begun)
     }
@@ -257,7 +279,7 @@ impl PeerLink {
         // machine the writer thread would run much later, and the sender is waiting.
         let due = state.link.ready(now) && state.link.unsent_bytes() < BYPASS_BYTES;
         if !due {
-            self.poke(&mut state, now);
+            self.wake_writer(&mut state, now);
         }
         if state.leaving && !credits.is_empty() {
             self.change.notify_all();
@@ -273,14 +295,14 @@ impl PeerLink {
     }
 
     /// Ends the link if `incarnation` is the peer's current incarnation. Returns true if the end must be reported
-    /// to the sink (see [`PeerLink::untold`]).
+    /// to the sink (see [`PeerLink::unreported_end`]).
     pub(super) fn end(&self, incarnation: Incarnation, why: EndReason) -> bool {
         let mut state = lock(&self.state);
         if state.link.peer() != Some(incarnation) || state.link.ended() {
             return false;
         }
         state.link.end();
-        state.untold = Some((incarnation, why));
+        state.unreported_end = Some((incarnation, why));
         if let Some(socket) = state.socket.take() {
             cut(&socket);
         }
@@ -289,8 +311,8 @@ impl PeerLink {
     }
 
     /// Takes the ended incarnation that still has to be reported; the gate must be held.
-    pub(super) fn untold(&self) -> Option<(Incarnation, EndReason)> {
-        lock(&self.state).untold.take()
+    pub(super) fn unreported_end(&self) -> Option<(Incarnation, EndReason)> {
+        lock(&self.state).unreported_end.take()
     }
 
     /// Closes the connection. The link resumes on the next connection.
@@ -336,6 +358,129 @@ impl PeerLink {
     pub(super) fn claim_writer(&self) -> bool {
         !std::mem::replace(&mut lock(&self.state).writer, true)
     }
+
+    /// Writes the link's queued frames without blocking, unless another thread is writing.
+    fn bypass(&self) {
+        let transmit = match self.transmit.try_lock() {
+            Ok(transmit) => transmit,
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => return,
+        };
+        let full = self.write_once(transmit, WriteMode::NonBlocking) == WriteOutcome::Full;
+        let mut state = lock(&self.state);
+        state.leftover |= full;
+        self.wake_writer(&mut state, self.clock.now());
+    }
+
+    /// Waits until the peer has acknowledged everything, there is no session,
+    /// or the deadline passed; then sends a `Leave` frame. Returns whether the peer will answer by closing the connection.
+    pub(super) fn leave(&self, deadline: Instant) -> bool {
+        let mut state = lock(&self.state);
+        state.leaving = true;
+        loop {
+            let owed = Lane::ALL.iter().any(|lane| state.link.queued_bytes(*lane) > 0);
+            let left = deadline.saturating_duration_since(Instant::now());
+            if !owed || state.socket.is_none() || left.is_zero() {
+                break;
+            }
+            state = self.change.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+        }
+        let Some(socket) = state.socket.clone() else { return false };
+        // A client reads only during its calls.
+        let is_client = state.link.peer().is_some_and(|peer| peer.node.is_client());
+        drop(state);
+        // A peer that does not read must not delay the `Leave` frames for the other peers.
+        let _ = socket.set_write_timeout(Some(LEAVE_TIMEOUT));
+        while self.write_once(lock(&self.transmit), WriteMode::Blocking) == WriteOutcome::Wrote {}
+        let mut transmit = lock(&self.transmit);
+        transmit.leaving = true;
+        let is_sent = self.write_once(transmit, WriteMode::Blocking) == WriteOutcome::Wrote;
+        if is_sent && is_client {
+            let _ = socket.shutdown(Shutdown::Write);
+        }
+        is_sent && !is_client
+    }
+
+    /// Waits until the session has ended, or the deadline has passed.
+    pub(super) fn wait_closed(&self, deadline: Instant) {
+        let left = deadline.saturating_duration_since(Instant::now());
+        drop(self.change.wait_timeout_while(lock(&self.state), left, |state| state.socket.is_some()));
+    }
+
+    /// The writer: sleeps until there is something to write.
+    pub(super) fn write_loop(&self) {
+        let mut sleep_until: Option<Time> = None;
+        loop {
+            let mut state = lock(&self.state);
+            loop {
+                if state.stopped {
+                    return;
+                }
+                let now = self.clock.now();
+                if state.link.tick(now) || state.leftover {
+                    break;
+                }
+                // Keep an earlier wake-up time, even if nothing is due then any more. With a later one, the next
+                // block's acknowledgement would have to wake this thread to bring it forward again, for every block.
+                let sooner = sleep_until.filter(|until| *until > now);
+                let until = state.link.deadline().into_iter().chain(sooner).min();
+                sleep_until = until;
+                state.parked = Some(until);
+                state = match until {
+                    None => self.work.wait(state).unwrap_or_else(PoisonError::into_inner),
+                    Some(until) => {
+                        self.work.wait_timeout(state, until.since(now)).unwrap_or_else(PoisonError::into_inner).0
+                    }
+                };
+                state.parked = None;
+            }
+            state.leftover = false;
+            drop(state);
+            self.write_once(lock(&self.transmit), WriteMode::Blocking);
+        }
+    }
+
+    /// Writes once: the rest of a partial write if there is one, otherwise the link's next frames, encrypted together.
+    fn write_once(&self, mut transmit: MutexGuard<'_, SendState>, wait: WriteMode) -> WriteOutcome {
+        let SendState { session, frames, leaving, records } = &mut *transmit;
+        let Some(writing) = session else { return WriteOutcome::Nothing };
+        if records.unwritten.is_empty() {
+            let mut state = lock(&self.state);
+            if state.link.epoch() != Some(writing.epoch) {
+                return WriteOutcome::Nothing;
+            }
+            let now = self.clock.now();
+            state.link.transmit(now, WRITE_BYTES, &mut |header, block| frames.push((*header, block.clone())));
+            if let (Some(watch), Some(peer)) = (&self.watch, state.link.peer()) {
+                frames.iter().for_each(|(header, _)| watch.tell(now, FrameDirection::Sent, peer, header));
+            }
+            drop(state);
+            if frames.is_empty() && !*leaving {
+                return WriteOutcome::Nothing;
+            }
+            let leave = leaving.then(|| (FrameHeader::leave(), Bytes::new()));
+            if records.fill(frames.drain(..).chain(leave), writing).is_err() {
+                return self.broken(session);
+            }
+        }
+        match wait.write(&writing.socket, &records.sealed[records.unwritten.clone()]) {
+            Ok(bytes) => {
+                records.unwritten.start += bytes;
+                self.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
+                if records.unwritten.is_empty() { WriteOutcome::Wrote } else { WriteOutcome::Full }
+            }
+            Err(_) => self.broken(session),
+        }
+    }
+
+    /// Closes the connection after a write error. The reader notices this and ends the session.
+    fn broken(&self, session: &mut Option<SessionWriter>) -> WriteOutcome {
+        if let Some(writing) = session.take() {
+            cut(&writing.socket);
+            lock(&self.state).link.closed(writing.epoch);
+        }
+        WriteOutcome::Nothing
+    }
 }
 
 /// Determines whether the reader continues.
@@ -352,4 +497,150 @@ pub(super) enum ReceiveOutcome {
 pub(super) fn cut(socket: &TcpStream) {
     // The socket may be closed already.
     let _ = socket.shutdown(Shutdown::Both);
+}
+
+#[derive(Debug, Default)]
+pub(super) struct SendState {
+    session: Option<SessionWriter>,
+    frames: Vec<(FrameHeader, Bytes)>,
+    /// Whether the next write ends with a `Leave` frame.
+    leaving: bool,
+    records: OutgoingRecords,
+}
+
+/// The encrypted bytes of one write. Both buffers are reused.
+#[derive(Debug, Default)]
+struct OutgoingRecords {
+    /// Headers and small blocks that share the next record.
+    plain: Vec<u8>,
+    sealed: Vec<u8>,
+    /// The part of `sealed` that the socket has not accepted yet.
+    unwritten: Range<usize>,
+}
+
+impl OutgoingRecords {
+    /// Replaces the records with the encrypted `frames`.
+    fn fill(
+        &mut self,
+        frames: impl Iterator<Item = (FrameHeader, Bytes)>,
+        SessionWriter { seal, nonce, .. }: &mut SessionWriter,
+    ) -> Result<(), DecryptError> {
+        let mut end = 0;
+        self.plain.clear();
+        for (header, block) in frames {
+            self.plain.extend_from_slice(&header.encode());
+            if block.len() < OWN_RECORD_BYTES {
+                self.plain.extend_from_slice(&block);
+                continue;
+            }
+            end = seal.seal_at(nonce, &self.plain, &mut self.sealed, end)?;
+            end = seal.seal_at(nonce, &block, &mut self.sealed, end)?;
+            self.plain.clear();
+        }
+        self.unwritten = 0..seal.seal_at(nonce, &self.plain, &mut self.sealed, end)?;
+        Ok(())
+    }
+}
+
+struct SessionWriter {
+    epoch: u64,
+    socket: Arc<TcpStream>,
+    seal: Arc<RecordCipher>,
+    nonce: u64,
+}
+
+impl std::fmt::Debug for SessionWriter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Writing(session {}, record {})", self.epoch, self.nonce)
+    }
+}
+
+/// The result of one write attempt.
+#[derive(PartialEq, Eq)]
+pub(super) enum WriteOutcome {
+    /// There was nothing to write.
+    Nothing,
+    Wrote,
+    /// The socket is full.
+    Full,
+}
+
+impl SendState {
+    /// The write half of a session that begins.
+    pub(super) fn begin(epoch: u64, connection: SecuredConnection) -> Self {
+        let SecuredConnection { socket, seal, send_nonce: nonce, .. } = connection;
+        SendState { session: Some(SessionWriter { epoch, socket, seal, nonce }), ..SendState::default() }
+    }
+}
+
+#[derive(Copy, Clone)]
+enum WriteMode {
+    Blocking,
+    NonBlocking,
+}
+
+impl WriteMode {
+    /// Returns the number of bytes written.
+    fn write(self, mut socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            WriteMode::Blocking => socket.write_all(bytes).map(|()| bytes.len()),
+            WriteMode::NonBlocking => super::send_at_once(socket, bytes),
+        }
+    }
+}
+
+/// Counts the handshakes between the admission of a peer and the start of its session.
+///
+/// The peer may already count such a connection as open. So a leaving node waits for these sessions, and says
+/// goodbye on them. Otherwise the peer would take the node for crashed.
+///
+/// Two nodes may dial each other at once. If they started the two sessions in different orders, each would close the
+/// connection that the other keeps. So a dialling thread gives way to the open handshakes that the peer has dialled.
+#[derive(Debug, Default)]
+pub(super) struct OpenHandshakes {
+    count: Mutex<usize>,
+    change: Condvar,
+}
+
+/// One handshake, which is open until this value is dropped.
+pub(super) struct OpenHandshake(Arc<OpenHandshakes>);
+
+impl OpenHandshakes {
+    fn count(&self) -> MutexGuard<'_, usize> {
+        self.count.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn open(self: &Arc<Self>) -> OpenHandshake {
+        *self.count() += 1;
+        OpenHandshake(self.clone())
+    }
+
+    pub(super) fn any(&self) -> bool {
+        *self.count() > 0
+    }
+
+    /// Waits until no handshake is open, or the deadline has passed.
+    pub(super) fn wait_for_all(&self, deadline: Instant) {
+        let left = deadline.saturating_duration_since(Instant::now());
+        drop(self.change.wait_timeout_while(self.count(), left, |count| *count > 0));
+    }
+}
+
+impl Drop for OpenHandshake {
+    fn drop(&mut self) {
+        *self.0.count() -= 1;
+        self.0.change.notify_all();
+    }
+}
+
+/// Writes to a blocking socket without waiting, and returns how many of the `bytes` it has taken: 0 if its buffer is
+/// full. The socket cannot be made non-blocking, because another thread may wait in a read on it.
+///
+/// # Errors
+/// The connection is broken.
+pub(crate) fn send_at_once(socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    match SockRef::from(socket).send_with_flags(bytes, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) {
+        Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => Ok(0),
+        result => result,
+    }
 }

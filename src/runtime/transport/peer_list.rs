@@ -1,11 +1,12 @@
 //! Finds this node among its configured peers, and counts the others.
 //!
-//! A name can still have the address of its last container, which may be this node's or another peer's now. Two names
-//! with one address may therefore be one node, or two. A log never corrects the count of its founders, so a new node
-//! with a log refuses such a list. A member guesses that they are one node, and counts again when a name moves.
+//! A host name can still have the address of its previous container, which may be this node's or another peer's now.
+//! Two names with one address may therefore be one node, or two. A log never corrects the number of its initial
+//! members, so a new node with a log refuses such a list. A node that has its cluster already guesses that they are one
+//! node, and counts again when a name gets a new address.
 
 use super::config::{Config, LinkStartError, PeerAddr};
-use super::hello::{LISTED_HOST_BYTES_MAX, spelled};
+use super::hello::{LISTED_HOST_BYTES_MAX, normalized};
 use super::peer::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -107,7 +108,7 @@ pub(super) fn other_peers(config: &Config, local: SocketAddr) -> Result<(Vec<Pee
         others.extend((is_new && !is_own).then(|| peer.clone()));
     }
     let own_entry = names.remove(&None);
-    let own_name = myself.name.as_ref().map(|(name, _)| spelled(&name.host, name.port));
+    let own_name = myself.name.as_ref().map(|(name, _)| normalized(&name.host, name.port));
     let has_own_name = own_entry.is_some() || myself.name.is_some();
     if let Some((entry, own)) = own_entry.filter(|(entry, _)| !myself.advertises(entry)).zip(myself.name) {
         // Lists often add a domain. If that guess is wrong, the node still founds no cluster without another founder.
@@ -126,7 +127,7 @@ pub(super) fn other_peers(config: &Config, local: SocketAddr) -> Result<(Vec<Pee
 
 /// Returns the addresses in one spelling. The result is empty if they are too long for a handshake.
 pub(super) fn listed_hosts(peers: &[PeerAddr], own: Option<String>) -> Vec<String> {
-    let names = Vec::from_iter(peers.iter().map(|peer| spelled(&peer.host, peer.port)).chain(own));
+    let names = Vec::from_iter(peers.iter().map(|peer| normalized(&peer.host, peer.port)).chain(own));
     if names.iter().map(String::len).sum::<usize>() > LISTED_HOST_BYTES_MAX { Vec::new() } else { names }
 }
 

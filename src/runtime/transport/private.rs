@@ -1,6 +1,7 @@
-//! Files and folders that only the user who runs the node can read (modes 0600 and 0700).
+//! Files and folders that only the user who runs the node can read (modes 0600 and 0700), and the lock that keeps other
+//! processes out of a folder.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
@@ -38,6 +39,27 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     File::open(path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")))?.sync_all()
 }
 
+/// An exclusive lock on a file. It ends with the value.
+#[derive(Debug)]
+pub(crate) struct FileLock(File);
+
+impl FileLock {
+    pub(crate) fn take(file: File) -> Result<Self, TryLockError> {
+        file.try_lock().map(|()| FileLock(file))
+    }
+
+    pub(crate) fn release(&self) {
+        let _ = self.0.unlock(); // after a failure, closing the file is left
+    }
+}
+
+impl Drop for FileLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process that another thread is starting has a copy of the descriptor.
+        self.release();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -51,5 +73,18 @@ mod tests {
         replace(&dir.join("file"), b"new").unwrap();
         assert_eq!(["other", "file"].map(|name| fs::read_to_string(dir.join(name)).unwrap()), ["kept", "new"]);
         fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_lock_ends_although_a_copy_of_its_descriptor_is_open() {
+        let path = std::env::temp_dir().join(format!("nodewright-file-lock-{}", std::process::id()));
+        let open = || File::create(&path).expect("a file");
+        let file = open();
+        let _of_a_child = file.try_clone().expect("a descriptor");
+        let lock = FileLock::take(file).expect("it is free");
+        assert!(matches!(FileLock::take(open()), Err(TryLockError::WouldBlock)));
+        drop(lock);
+        assert!(FileLock::take(open()).is_ok());
+        std::fs::remove_file(&path).expect("is removed");
     }
 }

@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex};
 struct Present {
     secrets: Vec<ClusterSecret>,
     /// Why the file is not followed, as it was logged.
-    complaint: Option<String>,
+    warning: Option<String>,
 }
 
-/// See the module.
+/// The valid secrets, and the file from which they come.
 pub(super) struct Secrets {
     security: Security,
     file: Option<PathBuf>,
@@ -27,10 +27,11 @@ impl Secrets {
         let own = if let Security::Secured(credentials) = &security { Some(credentials.secret.clone()) } else { None };
         // A pipe can be read only once.
         let file = file.filter(|file| own.is_some() && file.is_file());
-        // A node that restarts in its process has the secret of its first start, perhaps from before a whole rotation.
+        // Prefer the file. A node that restarts within its process is configured with the secret of its first start,
+        // which a rotation may have replaced since.
         let in_file = file.as_deref().and_then(|file| ClusterSecret::load_all(file).ok());
         let secrets = in_file.unwrap_or(Vec::from_iter(own));
-        Secrets { security, file, present: Mutex::new(Present { secrets, complaint: None }) }
+        Secrets { security, file, present: Mutex::new(Present { secrets, warning: None }) }
     }
 
     pub(super) fn has_file(&self) -> bool {
@@ -47,8 +48,8 @@ impl Secrets {
     }
 
     /// Returns why the valid secrets are not those of the file.
-    pub(super) fn complaint(&self) -> Option<String> {
-        lock(&self.present).complaint.clone()
+    pub(super) fn warning(&self) -> Option<String> {
+        lock(&self.present).warning.clone()
     }
 
     pub(super) fn has_two(&self) -> bool {
@@ -60,7 +61,7 @@ impl Secrets {
         let Some(file) = &self.file else { return lock(&self.present).secrets.clone() };
         let read = ClusterSecret::load_all(file);
         let mut present = lock(&self.present);
-        let complaint = match read {
+        let warning = match read {
             Ok(secrets) if secrets.iter().any(|secret| present.secrets.contains(secret)) => {
                 if secrets != present.secrets {
                     let count = if secrets.len() == 1 { "one secret is" } else { "two secrets are" };
@@ -76,10 +77,10 @@ impl Secrets {
             )),
             Err(error) => Some(format!("{error}. The node keeps its secret, but cannot start again: correct the file")),
         };
-        if let Some(text) = complaint.as_ref().filter(|_| complaint != present.complaint) {
+        if let Some(text) = warning.as_ref().filter(|_| warning != present.warning) {
             log::warn!(target: "nodewright::link", "{text}");
         }
-        present.complaint = complaint;
+        present.warning = warning;
         present.secrets.clone()
     }
 }

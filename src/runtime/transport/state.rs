@@ -1,6 +1,5 @@
-//! State shared by all link threads of a node.
+//! State shared by all link threads of a node, and the life of a session: admission, start, reading and end.
 
-use super::LinkEvents;
 use super::admission::{ConnectionOrigin, INCARNATION_MAX, PeerRegistry};
 use super::client_cipher::ClientCipher;
 use super::config::{PeerAddr, TransportLimits};
@@ -9,16 +8,17 @@ use super::hello::{HandshakeError, HandshakeHello};
 use super::keys::PublicKey;
 use super::last_addresses::LastAddresses;
 use super::member_addresses::MemberAddresses;
-use super::open_handshakes::{OpenHandshake, OpenHandshakes};
-use super::peer::{PeerIdentity, PeerLink, SecuredConnection, lock};
-use super::planted::PlantedMutant;
-use super::reader::SessionReader;
+use super::peer::{OpenHandshake, OpenHandshakes, PeerIdentity, PeerLink, ReceiveOutcome, SecuredConnection, lock};
+use super::planted::{Mutant, PlantedMutant};
+use super::records::{FrameParser, RecordBuffer, RecordCipher};
 use super::refusals::{Clashes, HERE, Refusals};
 use super::secrets::Secrets;
 use super::thread_group::ThreadGroup;
+use super::{LinkEvents, ReceivedBlock};
 use crate::base::id::{Incarnation, Kind, NodeId};
 use crate::component::{ClusterMet, EndReason, PeerChange};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -70,7 +70,7 @@ impl HandshakeCounts {
     }
 }
 
-/// An ended incarnation for the `nw-end_notifier` thread to report. The thread that ended the incarnation may hold a lock
+/// An ended incarnation for the `nw-herald` thread to report. The thread that ended the incarnation may hold a lock
 /// that reporting needs.
 pub(super) struct EndNotice {
     pub(super) peer: Option<Arc<PeerLink>>,
@@ -96,7 +96,7 @@ pub(super) struct TransportState {
     pub(super) counters: HandshakeCounts,
     pub(super) handshakes: Arc<OpenHandshakes>,
     pub(super) thread_group: ThreadGroup,
-    /// Queue of the `nw-end_notifier` thread. Dropped when the links stop, which ends that thread.
+    /// Queue of the `nw-herald` thread. Dropped when the links stop, which ends that thread.
     pub(super) end_notifier: Mutex<Option<flume::Sender<EndNotice>>>,
     pub(super) superseded: AtomicBool,
     pub(super) member_addresses: MemberAddresses,
@@ -106,13 +106,19 @@ pub(super) struct TransportState {
     pub(super) are_names_distinct: bool,
 }
 
+impl AsRef<ThreadGroup> for TransportState {
+    fn as_ref(&self) -> &ThreadGroup {
+        &self.thread_group
+    }
+}
+
 impl TransportState {
     pub(super) fn incarnation(&self, incarnation: Incarnation) -> Option<Arc<PeerLink>> {
         self.incarnations.read().unwrap_or_else(PoisonError::into_inner).get(&incarnation).cloned()
     }
 
     /// Checks a hello: see [`PeerRegistry::authorize`].
-    pub(super) fn judge(
+    pub(super) fn admit(
         &self,
         hello: &HandshakeHello,
         key: Option<PublicKey>,
@@ -120,19 +126,21 @@ impl TransportState {
         remote: SocketAddr,
     ) -> Result<Admitted, HandshakeError> {
         use HandshakeError::{Ended, NotAPeer, OtherCluster, SlotTaken, Superseded};
-        // A leaving node either finds this handshake open, or the registry refuses it.
+        // Count the handshake before asking the registry. A node that is leaving then either waits for this handshake,
+        // or has already told the registry to refuse it.
         let handshake = self.handshakes.open();
         let mut registry = lock(&self.registry);
         let judged = registry.authorize(hello, key, via, remote);
         let accepted =
             judged.as_ref().ok().filter(|_| via == ConnectionOrigin::Accepted).map(|(peer, _)| peer.accepted.open());
         drop(registry);
-        // A claim can fence this node, so it counts only after the check of the key.
+        // A peer's claim can make this node stop serving, so it counts only if the peer's key has passed the check.
         if let Ok(_) | Err(OtherCluster | NotAPeer { .. } | SlotTaken { .. } | Ended { .. } | Superseded { .. }) =
             judged
             && let Some(claim) = hello.claim.clone().filter(|_| self.is_foreign(hello))
-            // Two clusters may use the same names for their nodes, and an outdated address does not make them rivals.
-            // But a lone founder may be a member that has lost its disk, whatever its names are.
+            // Two clusters may use the same names for their nodes, and meeting through an outdated address is no split
+            // brain. But a node that has bootstrapped a cluster alone may be a member that has lost its disk, whatever
+            // its names are.
             && (claim.is_alone || self.is_alone() || !self.hello().is_meant_for_other_cluster(hello))
         {
             let (node, name) = (hello.incarnation.node, hello.name.clone());
@@ -184,13 +192,13 @@ impl TransportState {
         drop(handshake);
         self.counters.sessions.fetch_add(1, Ordering::Relaxed);
         for (incarnation, why) in begun.ended {
-            self.tell_ended(incarnation, why);
+            self.send_ended_to_sink(incarnation, why);
         }
         if lock(&self.registry).is_over(who.incarnation) {
             // The peer was excluded after its admission. `exclude` may have run too early to find
             // this session.
             peer.end(who.incarnation, EndReason::Excluded);
-            peer.untold();
+            peer.unreported_end();
             return None;
         }
         if begun.joined {
@@ -260,12 +268,12 @@ impl TransportState {
         }
     }
 
-    /// Reports an ended incarnation to the sink. Runs on the `nw-end_notifier` thread.
-    pub(super) fn tell(&self, tell: EndNotice) {
-        let Some(peer) = &tell.peer else { return self.tell_ended(tell.incarnation, tell.why) };
+    /// Reports an ended incarnation to the sink. Runs on the `nw-herald` thread.
+    pub(super) fn report_end(&self, notice: EndNotice) {
+        let Some(peer) = &notice.peer else { return self.send_ended_to_sink(notice.incarnation, notice.why) };
         let gate = lock(&peer.gate);
-        if let Some((incarnation, why)) = peer.untold() {
-            self.tell_ended(incarnation, why);
+        if let Some((incarnation, why)) = peer.unreported_end() {
+            self.send_ended_to_sink(incarnation, why);
         }
         drop(gate);
         if !self.voters.iter().any(|voter| Arc::ptr_eq(voter, peer)) {
@@ -273,7 +281,7 @@ impl TransportState {
         }
     }
 
-    fn tell_ended(&self, incarnation: Incarnation, why: EndReason) {
+    fn send_ended_to_sink(&self, incarnation: Incarnation, why: EndReason) {
         self.incarnations.write().unwrap_or_else(PoisonError::into_inner).remove(&incarnation);
         log::info!(target: "nodewright::link", "{incarnation} ended ({why:?})");
         self.sink.peer(PeerChange::Ended { incarnation, why });
@@ -330,7 +338,8 @@ impl TransportState {
         {
             self.superseded(*at_least, refusal, remote);
         }
-        // If the other process itself refuses, nobody knows which of the two came first.
+        // Only a third node's refusal counts. If the other process with this id refuses, nobody knows which of the two
+        // came first.
         if let (false, HandshakeError::NameClash { here, .. }) = (by_us, refusal)
             && here != HERE
             && lock(&self.counters.clashes).lasts(Instant::now())
@@ -338,5 +347,63 @@ impl TransportState {
             self.sink.runs_twice(refusal.to_string());
         }
         *refusal == HandshakeError::OtherDial
+    }
+}
+
+/// One session's reading half. It calls the sink once for each read from the socket.
+pub(super) struct SessionReader {
+    pub(super) socket: Arc<TcpStream>,
+    pub(super) seal: Arc<RecordCipher>,
+    pub(super) nonce: u64,
+    pub(super) incarnation: Incarnation,
+    pub(super) epoch: u64,
+}
+
+impl SessionReader {
+    /// Reads until the connection or the session ends.
+    pub(super) fn run(mut self, shared: &TransportState, peer: &Arc<PeerLink>) {
+        let mut raw = RecordBuffer::new();
+        let mut frames = FrameParser::default();
+        let (mut blocks, mut credits) = (Vec::<ReceivedBlock>::new(), Vec::new());
+        loop {
+            match raw.read(&self.socket) {
+                Ok(0) => break,
+                Ok(bytes) => peer.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(_) => break,
+            };
+            let mut sound = raw.open(&self.seal, &mut self.nonce, &mut frames.plain);
+            sound &= frames.split();
+            if !frames.whole.is_empty() {
+                let gate = lock(&peer.gate);
+                let epoch = if shared.planted.is(Mutant::OldReaderDelivers) { peer.sessions() } else { self.epoch };
+                match peer.receive(epoch, &mut frames.whole, &mut blocks, &mut credits) {
+                    ReceiveOutcome::Stale => break,
+                    received => {
+                        if !blocks.is_empty() || !credits.is_empty() {
+                            shared.sink.received(self.incarnation, &mut blocks, &credits);
+                            blocks.clear();
+                            credits.clear();
+                        }
+                        drop(gate);
+                        if received == ReceiveOutcome::Left {
+                            shared.exclude(self.incarnation, EndReason::Left);
+                            break;
+                        }
+                    }
+                }
+            }
+            if !sound {
+                shared.counters.malformed.fetch_add(1, Ordering::Relaxed);
+                log::warn!(target: "nodewright::link", "{} sent a malformed frame; disconnecting", self.incarnation);
+                break;
+            }
+        }
+        peer.detach(self.epoch);
+        // The gate orders this report with the start of a newer session and with the end of the incarnation.
+        let _gate = lock(&peer.gate);
+        if peer.sessions() == self.epoch && shared.incarnation(self.incarnation).is_some() {
+            shared.sink.peer(PeerChange::Disconnected(self.incarnation));
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::LinkStartError;
 use super::peer::lock;
-use super::state::TransportState;
+
 use std::cell::Cell;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ pub(super) struct ThreadGroup {
 
 thread_local! {
     /// Whether the current thread belongs to a `ThreadGroup`.
-    static IN_CREW: Cell<bool> = const { Cell::new(false) };
+    static IN_GROUP: Cell<bool> = const { Cell::new(false) };
 }
 
 #[derive(Debug, Default)]
@@ -27,18 +27,18 @@ struct ThreadGroupState {
 }
 
 impl ThreadGroup {
-    /// Starts a thread.
-    pub(super) fn spawn(
+    /// Starts a thread that calls `run` with `shared`, the state that owns this group.
+    pub(super) fn spawn<S: AsRef<ThreadGroup> + Send + Sync + 'static>(
         &self,
-        shared: &Arc<TransportState>,
+        shared: &Arc<S>,
         name: &str,
-        run: impl FnOnce(&Arc<TransportState>) + Send + 'static,
+        run: impl FnOnce(&Arc<S>) + Send + 'static,
     ) -> Result<(), LinkStartError> {
         let shared = shared.clone();
         lock(&self.state).running += 1;
         let spawned = std::thread::Builder::new().name(name.to_string()).spawn(move || {
-            let leaving = ThreadExit(&shared);
-            IN_CREW.set(true);
+            let leaving = ThreadExit(S::as_ref(&shared));
+            IN_GROUP.set(true);
             run(&shared);
             drop(leaving);
         });
@@ -75,7 +75,7 @@ impl ThreadGroup {
     /// Waits up to `timeout` for all threads to end, and returns the number still running. Returns 0 immediately
     /// on a link thread, which may drop the last handle and must not wait for itself.
     pub(super) fn ended(&self, timeout: Duration) -> usize {
-        if IN_CREW.get() {
+        if IN_GROUP.get() {
             return 0;
         }
         let deadline = Instant::now() + timeout;
@@ -90,11 +90,11 @@ impl ThreadGroup {
     }
 }
 
-struct ThreadExit<'a>(&'a Arc<TransportState>);
+struct ThreadExit<'a>(&'a ThreadGroup);
 
 impl Drop for ThreadExit<'_> {
     fn drop(&mut self) {
-        lock(&self.0.thread_group.state).running -= 1;
-        self.0.thread_group.change.notify_all();
+        lock(&self.0.state).running -= 1;
+        self.0.change.notify_all();
     }
 }

@@ -14,8 +14,8 @@ use crate::runtime::transport::client::ClientLink;
 use crate::runtime::transport::handshake::{self, HandshakeFailure, HandshakeResult};
 use crate::runtime::transport::hello::{HandshakeError, HandshakeHello, HelloRole};
 use crate::runtime::transport::keys::{ClusterSecret, KeyPair};
-use crate::runtime::transport::reader::SessionReader;
-use crate::runtime::transport::record_cipher::RecordCipher;
+use crate::runtime::transport::records::RecordCipher;
+use crate::runtime::transport::state::SessionReader;
 use crate::runtime::transport::{Config, Credentials, LinkEvents, Links, ReceivedBlock, Security, TransportLimits};
 use socket2::{Domain, Socket, Type};
 use std::collections::BTreeSet;
@@ -303,7 +303,7 @@ fn the_reader_of_a_replaced_session_delivers_nothing() {
             let hello = hello_of_beta(incarnation_number);
             let remote = near.peer_addr().expect("linked");
             let judged = shared
-                .judge(&hello, None, ConnectionOrigin::Accepted, remote)
+                .admit(&hello, None, ConnectionOrigin::Accepted, remote)
                 .map_err(|refusal| refusal.to_string())?;
             let agreed = HandshakeResult {
                 seal: RecordCipher::Plain,

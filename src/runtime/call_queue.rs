@@ -1,8 +1,10 @@
-//! The asynchronous calls that wait for room in a mailbox, or for the end of a restart. They leave in their order.
+//! Queues of asynchronous calls that wait for room in a mailbox, or for the end of a restart. The calls to one
+//! component are sent in their order.
 //!
-//! Each waiting future sends the calls of the whole line. So the line also moves past a future that is never polled again.
+//! Whichever waiting future is polled sends the calls of the whole queue. So a future that is never polled again does
+//! not block the others.
 //!
-//! **Bound.** Each entry belongs to a future, and goes with it.
+//! **Bound.** Each entry belongs to a future, and is removed when that future is dropped.
 
 use crate::base::id::Kind;
 use crate::base::time::Time;
@@ -17,53 +19,55 @@ type Ticket = (Kind, u64);
 /// The result of an attempt to send a call without blocking.
 pub(super) enum Attempt {
     Sent(AnswerReceiver),
-    /// The answer is the reason.
+    /// The call has failed, and the receiver holds the error. The call is returned so that it is dropped outside of the
+    /// lock.
     Refused(AnswerReceiver, AnyCall),
     Later(AnyCall),
 }
 
-/// One line for each component.
+/// One queue for each component.
 #[derive(Default)]
-pub(super) struct Lines {
-    /// Spares most calls the lock.
+pub(super) struct CallQueues {
+    /// Whether any call waits. Most calls read only this flag, and take no lock.
     has_calls: AtomicBool,
-    calls: Mutex<LinedCalls>,
+    calls: Mutex<QueuedCalls>,
 }
 
 #[derive(Default)]
-struct LinedCalls {
+struct QueuedCalls {
     last_number: u64,
     /// With their deadlines.
     waiting: BTreeMap<Ticket, (AnyCall, Time)>,
     sent: BTreeMap<Ticket, AnswerReceiver>,
 }
 
-/// A call in its line. If this is dropped, the call is not sent any more.
-pub(super) struct Place {
-    lines: Arc<Lines>,
+/// A call's position in its queue. If this is dropped, the call is not sent any more.
+pub(super) struct QueuedCall {
+    queues: Arc<CallQueues>,
     ticket: Ticket,
 }
 
-impl Lines {
-    fn calls(&self) -> MutexGuard<'_, LinedCalls> {
+impl CallQueues {
+    fn calls(&self) -> MutexGuard<'_, QueuedCalls> {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether a new call to `component` must get in line.
+    /// Returns whether calls to `component` are waiting, so that a new one must queue behind them.
     pub(super) fn has_calls(&self, component: Kind) -> bool {
         self.has_calls.load(Ordering::SeqCst) && self.calls().first(component).is_some()
     }
 
-    pub(super) fn enter(self: &Arc<Self>, call: AnyCall, deadline: Time) -> Place {
+    pub(super) fn enter(self: &Arc<Self>, call: AnyCall, deadline: Time) -> QueuedCall {
         let mut calls = self.calls();
         calls.last_number += 1;
         let ticket: Ticket = (call.to(), calls.last_number);
         calls.waiting.insert(ticket, (call, deadline));
         self.has_calls.store(true, Ordering::SeqCst);
-        Place { lines: self.clone(), ticket }
+        QueuedCall { queues: self.clone(), ticket }
     }
 
-    /// Passes the calls of a line to `send`, until one has to wait. `send` must run no component.
+    /// Passes the calls of a queue to `send`, until one has to wait. `send` runs under the lock, so it must run no
+    /// component.
     pub(super) fn advance(&self, component: Kind, mut send: impl FnMut(AnyCall, Time) -> Attempt) {
         // Their destructors are the user's code, so they run after the lock is released.
         let mut refused: Vec<AnyCall> = Vec::new();
@@ -87,30 +91,30 @@ impl Lines {
     }
 }
 
-impl LinedCalls {
+impl QueuedCalls {
     fn first(&self, component: Kind) -> Option<Ticket> {
         self.waiting.range((component, 0)..=(component, u64::MAX)).next().map(|(ticket, _)| *ticket)
     }
 }
 
-impl Place {
-    /// Returns the call's answer if the call has left.
+impl QueuedCall {
+    /// Returns the receiver of the answer, if the call has been sent.
     pub(super) fn take_answer(&self) -> Option<AnswerReceiver> {
-        self.lines.calls().sent.remove(&self.ticket)
+        self.queues.calls().sent.remove(&self.ticket)
     }
 
-    /// Leaves the line. Returns the call's answer if another future has just sent it.
+    /// Leaves the queue. Returns the receiver of the answer if another future has just sent the call.
     pub(super) fn leave(&self) -> Option<AnswerReceiver> {
-        let mut calls = self.lines.calls();
+        let mut calls = self.queues.calls();
         let (_unsent, answered) = (calls.waiting.remove(&self.ticket), calls.sent.remove(&self.ticket));
-        self.lines.has_calls.store(!calls.waiting.is_empty(), Ordering::SeqCst);
+        self.queues.has_calls.store(!calls.waiting.is_empty(), Ordering::SeqCst);
         // The call's destructor is the user's code.
         drop(calls);
         answered
     }
 }
 
-impl Drop for Place {
+impl Drop for QueuedCall {
     fn drop(&mut self) {
         self.leave();
     }
