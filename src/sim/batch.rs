@@ -2,8 +2,8 @@
 //! are combined in the order of the seeds.
 
 use super::check::{UNDECIDED, Violation};
-use super::outcome::RunResult;
-use super::world::EventCounts;
+use super::trace::SimTrace;
+use super::world::{EventCounts, World};
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -125,10 +125,32 @@ fn add(counts: &mut EventCounts, more: EventCounts) {
     }
 }
 
+/// The verdict, event counts and trace of one run.
+pub struct RunResult {
+    /// The first property that does not hold.
+    pub result: Result<(), Violation>,
+    /// Event counts: [`World::counts`] plus the scenario's own counts.
+    pub counts: EventCounts,
+    /// The trace of the run.
+    pub trace: SimTrace,
+}
+
+impl RunResult {
+    /// Returns whether the run failed by violating `property`.
+    pub fn violates(&self, property: &str) -> bool {
+        self.result.as_ref().is_err_and(|violation| violation.property == property)
+    }
+}
+
+impl From<(World, Result<(), Violation>)> for RunResult {
+    fn from((world, result): (World, Result<(), Violation>)) -> Self {
+        RunResult { result, counts: world.counts(), trace: world.into_trace() }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::SimTrace;
 
     fn outcome(seed: u64) -> RunResult {
         let result = if seed % 10 == 7 { Err(Violation::new("sevens", seed.to_string())) } else { Ok(()) };

@@ -121,7 +121,6 @@
 //! After Will Wilson, *Testing Distributed Systems w/ Deterministic Simulation*
 //! (Strange Loop 2014).
 
-mod bandwidth;
 mod batch;
 pub mod check;
 #[cfg(not(feature = "lab"))]
@@ -129,15 +128,9 @@ pub(crate) mod diagram;
 #[cfg(feature = "lab")]
 pub mod diagram;
 mod disk;
-mod driver;
-mod fault_injection;
 mod faults;
-mod faulty_machine;
-mod futures;
 mod network;
 mod node;
-mod outcome;
-mod perform;
 mod port;
 mod queue;
 mod randomness;
@@ -152,25 +145,21 @@ pub mod recorder;
 mod seeds;
 mod setup;
 mod shrink;
-mod simulated_user;
 mod stream;
 mod tasks;
 mod trace;
-mod transcript;
-mod wall_clock;
 mod world;
 
-pub use batch::{ParallelRun, SeedSummary};
-pub use disk::{DiskFault, DiskFaults, DiskSnapshot, SurvivingDisk};
-pub use faults::{FaultPlan, RecurringFault};
-pub use outcome::RunResult;
+pub use batch::{ParallelRun, RunResult, SeedSummary};
+pub use disk::DiskSnapshot;
+pub use faults::{DiskFault, DiskFaults, FaultPlan, RecurringFault, SurvivingDisk};
+pub use node::NodeIndex;
 pub(crate) use port::{Port, PortWanted};
 pub use seeds::{Seeds, seeds};
 pub use setup::{FaultClass, FaultClasses, Setup};
 pub use shrink::{Shrunk, Smallest, shrink};
-pub use trace::{SimRecord, SimTrace, SimTraceEvent};
-pub use transcript::{kept, transcript};
-pub use world::{CallTicket, EventCounts, NodeIndex, World};
+pub use trace::{SimRecord, SimTrace, SimTraceEvent, kept, transcript};
+pub use world::{CallTicket, EventCounts, World};
 
 internal! {
     use trace::{FrameEvent, FrameFate};

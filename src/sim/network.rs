@@ -1,45 +1,69 @@
-//! The simulated network: sessions between nodes, delayed frames, and the real link protocol at both ends.
+//! The state of the simulated network: for each ordered pair of nodes, its session, its partitions and its bandwidth.
 
-use super::bandwidth::Bandwidth;
-use super::node::LinkHalf;
-use super::queue::SimEvent;
-use super::randomness::Source;
-use super::trace::FrameFate;
-use super::world::{NodeIndex, World};
-use crate::base::id::{Incarnation, Kind};
+use super::node::NodeIndex;
 use crate::base::time::Time;
-use crate::base::trace;
-use crate::component::{EndReason, ErasedInput, Lane, PeerChange};
-use crate::protocol::link::{self, FrameHeader, FrameKind as Frame, FrameVerdict, Link, SessionKind};
-use bytes::Bytes;
+use crate::protocol::link;
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
-/// Maximum number of bytes that a writer takes from a link at once.
-const WRITE_BYTES: usize = 1 << 18;
-/// The same on a thin link, where urgent frames must be able to overtake the others.
-const THIN_WRITE_BYTES: usize = 1 << 14;
-
-/// One ordered pair of nodes.
+/// One direction between two nodes. Frames pass one after the other, and streams take the time that is left.
 #[derive(Clone, Default)]
-struct NetworkPath {
-    /// Number of partitions that block this path.
-    blocked: u32,
-    /// Arrival time of the last frame that was not reordered.
-    arrives_at: Time,
-    /// The session's epoch. Stored only in the path from the lower to the higher node index.
-    session: Option<u64>,
-    connecting: bool,
-    bandwidth: Bandwidth,
-    /// Whether a frame was lost or overtaken since both sides last had all their acknowledgements. Stored like `session`.
-    has_lost: bool,
+pub(super) struct Bandwidth {
+    /// Bytes per second; `None` is unlimited.
+    rate: Option<NonZeroU64>,
+    frames_end: Time,
+    streams_end: Time,
+    bytes: u64,
+}
+
+impl Bandwidth {
+    /// Zero removes the limit.
+    pub(super) fn limit(&mut self, bytes_per_second: u64) {
+        self.rate = NonZeroU64::new(bytes_per_second);
+    }
+
+    /// Returns all bytes that were sent.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn is_limited(&self) -> bool {
+        self.rate.is_some()
+    }
+
+    /// Returns when the last frame will have left.
+    pub(super) fn frames_end(&self) -> Time {
+        self.frames_end
+    }
+
+    /// Sends a frame, and returns when its last byte leaves.
+    pub(super) fn send_frame(&mut self, bytes: usize, now: Time) -> Time {
+        let Some(time) = self.count(bytes) else { return now };
+        self.frames_end = self.frames_end.max(now) + time;
+        self.streams_end = self.streams_end.max(now) + time;
+        self.frames_end
+    }
+
+    /// Sends bytes of a stream, and returns when the last of them leaves.
+    pub(super) fn send_chunk(&mut self, bytes: usize, now: Time) -> Time {
+        let Some(time) = self.count(bytes) else { return now };
+        self.streams_end = self.streams_end.max(now) + time;
+        self.streams_end
+    }
+
+    fn count(&mut self, bytes: usize) -> Option<Duration> {
+        self.bytes += bytes as u64;
+        self.rate.map(|rate| Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate))
+    }
 }
 
 /// The sessions and blocked paths between all nodes.
 pub(super) struct SimNetwork {
-    ways: Vec<NetworkPath>,
+    paths: Vec<NetworkPath>,
     nodes: usize,
-    epoch: u64,
+    /// The epoch of the newest session.
+    pub(super) epoch: u64,
     /// The blocked paths of each partition that will end automatically.
     pub(super) partitions: BTreeMap<u32, Vec<(NodeIndex, NodeIndex)>>,
     next_partition: u32,
@@ -48,21 +72,11 @@ pub(super) struct SimNetwork {
     pub(super) planted: DriverMutants,
 }
 
-/// Bugs of the driver, for the tests that must catch them.
-#[cfg(feature = "lab")]
-#[derive(Default)]
-pub(super) struct DriverMutants {
-    /// In every link.
-    pub(super) link: Option<link::Mutant>,
-    /// A link's acknowledgements count as signs of life.
-    pub(super) acks_heard: bool,
-}
-
 impl SimNetwork {
     pub(super) fn new() -> Self {
         let link_config = link::Config { resend_after: Duration::from_millis(200), ..link::Config::default() };
         SimNetwork {
-            ways: Vec::new(),
+            paths: Vec::new(),
             nodes: 0,
             epoch: 0,
             partitions: BTreeMap::new(),
@@ -78,52 +92,52 @@ impl SimNetwork {
     }
 
     pub(super) fn grow(&mut self, nodes: usize) {
-        let mut ways = vec![NetworkPath::default(); nodes * nodes];
-        for (at, way) in self.ways.drain(..).enumerate() {
-            ways[at / self.nodes * nodes + at % self.nodes] = way;
+        let mut paths = vec![NetworkPath::default(); nodes * nodes];
+        for (at, path) in self.paths.drain(..).enumerate() {
+            paths[at / self.nodes * nodes + at % self.nodes] = path;
         }
-        self.ways = ways;
+        self.paths = paths;
         self.nodes = nodes;
     }
 
-    fn way(&mut self, from: usize, to: usize) -> &mut NetworkPath {
-        &mut self.ways[from * self.nodes + to]
+    pub(super) fn path(&mut self, from: usize, to: usize) -> &mut NetworkPath {
+        &mut self.paths[from * self.nodes + to]
     }
 
-    fn pair(&mut self, a: usize, b: usize) -> &mut NetworkPath {
-        self.way(a.min(b), a.max(b))
+    pub(super) fn pair(&mut self, a: usize, b: usize) -> &mut NetworkPath {
+        self.path(a.min(b), a.max(b))
     }
 
     pub(super) fn bandwidth(&self, from: usize, to: usize) -> &Bandwidth {
-        &self.ways[from * self.nodes + to].bandwidth
+        &self.paths[from * self.nodes + to].bandwidth
     }
 
     pub(super) fn bandwidth_mut(&mut self, from: usize, to: usize) -> &mut Bandwidth {
-        &mut self.way(from, to).bandwidth
+        &mut self.path(from, to).bandwidth
     }
 
     /// Returns whether two nodes have a thin link that has behaved like TCP so far.
-    fn is_only_slow(&mut self, a: usize, b: usize) -> bool {
+    pub(super) fn is_only_slow(&mut self, a: usize, b: usize) -> bool {
         (self.bandwidth(a, b).is_limited() || self.bandwidth(b, a).is_limited()) && !self.pair(a, b).has_lost
     }
 
     pub(super) fn block(&mut self, from: usize, to: usize) {
-        self.way(from, to).blocked += 1;
+        self.path(from, to).blocked += 1;
     }
 
     pub(super) fn unblock(&mut self, from: usize, to: usize) {
-        let way = self.way(from, to);
-        way.blocked = way.blocked.saturating_sub(1);
+        let path = self.path(from, to);
+        path.blocked = path.blocked.saturating_sub(1);
     }
 
     pub(super) fn unblock_all(&mut self) {
-        self.ways.iter_mut().for_each(|way| way.blocked = 0);
+        self.paths.iter_mut().for_each(|path| path.blocked = 0);
     }
 
     /// Registers the paths of a partition and returns its number.
-    pub(super) fn partitioned(&mut self, ways: Vec<(NodeIndex, NodeIndex)>) -> u32 {
+    pub(super) fn partitioned(&mut self, paths: Vec<(NodeIndex, NodeIndex)>) -> u32 {
         self.next_partition += 1;
-        self.partitions.insert(self.next_partition, ways);
+        self.partitions.insert(self.next_partition, paths);
         self.next_partition
     }
 
@@ -136,7 +150,7 @@ impl SimNetwork {
     }
 
     pub(super) fn passes(&mut self, from: usize, to: usize) -> bool {
-        self.way(from, to).blocked == 0
+        self.path(from, to).blocked == 0
     }
 
     pub(super) fn session(&mut self, a: usize, b: usize) -> Option<u64> {
@@ -145,377 +159,32 @@ impl SimNetwork {
 
     /// The pairs that have a session.
     pub(super) fn sessions(&self) -> Vec<(usize, usize)> {
-        let linked = self.ways.iter().enumerate().filter(|(_, way)| way.session.is_some());
+        let linked = self.paths.iter().enumerate().filter(|(_, path)| path.session.is_some());
         linked.map(|(at, _)| (at / self.nodes, at % self.nodes)).collect()
     }
 }
 
-/// Returns the frame's id for the trace, or `None` for probes and frames without a block.
-fn frame(header: &FrameHeader, peer: Incarnation) -> Option<trace::FrameId> {
-    let lane = match header.lane {
-        Lane::Probe => return None,
-        Lane::Control => trace::TraceLane::Control,
-        Lane::Data => trace::TraceLane::Data,
-        Lane::Bulk => trace::TraceLane::Bulk,
-    };
-    let FrameHeader { seq: number, component, block_bytes: bytes, .. } = *header;
-    (header.what == Frame::Block).then_some(trace::FrameId { peer, lane, number, component: component.0, bytes })
+/// One ordered pair of nodes.
+#[derive(Clone, Default)]
+pub(super) struct NetworkPath {
+    /// Number of partitions that block this path.
+    blocked: u32,
+    /// Arrival time of the last frame that was not reordered.
+    pub(super) arrives_at: Time,
+    /// The session's epoch. Stored only in the path from the lower to the higher node index.
+    pub(super) session: Option<u64>,
+    pub(super) connecting: bool,
+    bandwidth: Bandwidth,
+    /// Whether a frame was lost or overtaken since both sides last had all their acknowledgements. Stored like `session`.
+    pub(super) has_lost: bool,
 }
 
-impl World {
-    /// Limits what `from` can send to `to`, in bytes per second. Zero removes the limit; [`World::heal`] does not.
-    /// Messages and streams share the link. As on TCP, a message that is only slow is never sent again.
-    pub fn set_bandwidth(&mut self, from: NodeIndex, to: NodeIndex, bytes_per_second: u64) {
-        self.network.bandwidth_mut(from.0, to.0).limit(bytes_per_second);
-    }
-
-    /// Returns the bytes of all messages and streams that `from` has sent to `to`, with their headers and copies.
-    pub fn bytes_sent(&self, from: NodeIndex, to: NodeIndex) -> u64 {
-        self.network.bandwidth(from.0, to.0).bytes()
-    }
-
-    /// Returns whether two nodes may connect. Voters and joining nodes connect to each other; an observer connects only
-    /// to its sync source.
-    pub(super) fn linkable(&self, a: usize, b: usize) -> bool {
-        let (one, other) = (&self.nodes[a], &self.nodes[b]);
-        a != b
-            && ((one.voter || one.joiner) && (other.voter || other.joiner)
-                || one.sync_source == Some(b)
-                || other.sync_source == Some(a))
-    }
-
-    pub(super) fn new_sides(&self, node: usize) -> Vec<Option<LinkHalf>> {
-        (0..self.nodes.len()).map(|peer| self.linkable(node, peer).then(|| self.side())).collect()
-    }
-
-    /// Creates a running node's half of the link to a new peer.
-    pub(super) fn new_side(&mut self, node: usize, peer: usize) {
-        if self.nodes[node].up && self.nodes[node].sides[peer].is_none() {
-            self.nodes[node].sides[peer] = Some(self.side());
-        }
-    }
-
-    fn link_delay(&mut self, from: usize, to: usize, micros: std::ops::RangeInclusive<u64>) -> Duration {
-        Duration::from_micros(self.random.of(Source::Link(from, to)).u64(micros))
-    }
-
-    fn side(&self) -> LinkHalf {
-        let config = self.network.link_config;
-        let link = Link::new(config);
-        #[cfg(feature = "lab")]
-        let link = self.network.planted.link.map_or(link, |bug| Link::mutant(config, bug));
-        LinkHalf { link, transmitting: false, tick_at: None }
-    }
-
-    /// Schedules a connection attempt if the nodes can reach each other. Code that removes an obstacle, such as a
-    /// partition, must call this again.
-    pub(super) fn connect(&mut self, a: usize, b: usize) {
-        if !self.connectable(a, b) {
-            return;
-        }
-        let pair = self.network.pair(a, b);
-        if pair.session.is_none() && !pair.connecting {
-            pair.connecting = true;
-            let delay = self.link_delay(a, b, 300..=3000);
-            self.queue.plan(self.now + delay, SimEvent::Connect { a: a as u16, b: b as u16 });
-        }
-    }
-
-    pub(super) fn connect_all(&mut self, node: usize) {
-        for peer in 0..self.nodes.len() {
-            self.connect(node, peer);
-        }
-    }
-
-    fn connectable(&mut self, a: usize, b: usize) -> bool {
-        let alive = |at: usize| self.nodes[at].up && !self.nodes[at].paused;
-        alive(a) && alive(b) && self.linkable(a, b) && self.network.passes(a, b) && self.network.passes(b, a)
-    }
-
-    /// Completes the handshake: one side opens now, the other a little later.
-    pub(super) fn connected(&mut self, a: usize, b: usize) {
-        self.network.pair(a, b).connecting = false;
-        if !self.connectable(a, b) || self.network.pair(a, b).session.is_some() {
-            return;
-        }
-        self.network.epoch += 1;
-        let epoch = self.network.epoch;
-        self.network.pair(a, b).session = Some(epoch);
-        let (first, second) = if self.random.of(Source::Link(a, b)).bool() { (a, b) } else { (b, a) };
-        self.open(first, self.nodes[first].run, second, self.nodes[second].run, epoch);
-        if self.network.pair(a, b).session == Some(epoch) {
-            let delay = self.link_delay(a, b, 20..=2000);
-            let (run, peer_run) = (self.nodes[second].run, self.nodes[first].run);
-            let open = SimEvent::Open { at: second as u16, run, peer: first as u16, peer_run, epoch };
-            self.queue.plan(self.now + delay, open);
-        }
-    }
-
-    /// Opens one side of a session. If this side knows the peer's incarnation as ended, the peer restarts instead.
-    pub(super) fn open(&mut self, at: usize, run: u32, peer: usize, peer_run: u32, epoch: u64) {
-        let peer_incarnation = match &self.nodes[peer] {
-            node if node.run == peer_run && node.up => node.incarnation(),
-            _ => return,
-        };
-        let now = self.nodes[at].clock(self.now);
-        let node = &mut self.nodes[at];
-        if !node.up || node.run != run || self.network.pair(at, peer).session != Some(epoch) {
-            return;
-        }
-        let refused = node.refused.get(&peer_incarnation.node).is_some_and(|last| *last >= peer_incarnation.number.0);
-        let Some(side) = node.sides[peer].as_mut() else { return };
-        let opened = if refused {
-            SessionKind::Superseded { by: peer_incarnation }
-        } else {
-            side.link.session(now, peer_incarnation, epoch)
-        };
-        match opened {
-            SessionKind::Superseded { by } => {
-                self.count("refused as outlived");
-                self.drop_session(at, peer);
-                self.outlive(peer, by.number.0 + 1);
-                return;
-            }
-            SessionKind::Resumed => self.count("reconnects"),
-            SessionKind::First => self.peer_joined(at, peer, peer_incarnation),
-            SessionKind::NodeRestarted { old } => {
-                self.peer_changed(at, PeerChange::Ended { incarnation: old, why: EndReason::Restarted });
-                self.peer_joined(at, peer, peer_incarnation);
-            }
-        }
-        self.peer_changed(at, PeerChange::Connected(peer_incarnation));
-        self.nodes[at].heard.insert(peer_incarnation, now);
-        self.pump(at, peer);
-    }
-
-    fn peer_joined(&mut self, at: usize, peer: usize, incarnation: Incarnation) {
-        let role = self.nodes[peer].role();
-        let name = self.nodes[peer].name.clone();
-        self.peer_changed(at, PeerChange::Known { incarnation, role, name });
-    }
-
-    /// Reports a peer change to every component of node `at`.
-    pub(super) fn peer_changed(&mut self, at: usize, change: PeerChange) {
-        if self.nodes[at].members.is_redundant(&change) {
-            return;
-        }
-        self.nodes[at].members.apply(&change);
-        let me = self.nodes[at].incarnation();
-        match change {
-            PeerChange::Known { incarnation, .. } => {
-                self.trace.push(self.now, me, super::trace::SimTraceEvent::Joined(incarnation))
-            }
-            PeerChange::Connected(_) | PeerChange::Disconnected(_) => {}
-            PeerChange::Ended { incarnation, why } => {
-                self.nodes[at].heard.remove(&incarnation);
-                self.reset_streams(at, incarnation.node, "the peer's incarnation has ended");
-                self.trace.push(self.now, me, super::trace::SimTraceEvent::Ended(incarnation, why));
-            }
-        }
-        for cell in 0..self.nodes[at].cells.len() {
-            self.hand(at, cell, ErasedInput::Peer(change.clone()));
-        }
-    }
-
-    /// Ends a session. Each side notices this after its own random delay and then reconnects.
-    pub(super) fn drop_session(&mut self, a: usize, b: usize) {
-        let Some(epoch) = self.network.pair(a, b).session.take() else { return };
-        for (at, peer) in [(a, b), (b, a)] {
-            let delay = match self.random.of(Source::Link(at, peer)).u32(0..4) {
-                0 => self.link_delay(at, peer, 0..=300_000),
-                _ => self.link_delay(at, peer, 0..=2000),
-            };
-            let close = SimEvent::Close { at: at as u16, run: self.nodes[at].run, peer: peer as u16, epoch };
-            self.queue.plan(self.now + delay, close);
-        }
-    }
-
-    /// Closes a session on node `at` and tries to reconnect.
-    pub(super) fn closed(&mut self, at: usize, peer: usize, epoch: u64) {
-        let id = self.nodes[peer].id;
-        if let Some(side) = self.nodes[at].sides[peer].as_mut()
-            && side.link.epoch() == Some(epoch)
-        {
-            side.link.closed(epoch);
-            if let Some(incarnation) = side.link.peer() {
-                self.peer_changed(at, PeerChange::Disconnected(incarnation));
-            }
-            self.reset_streams(at, id, "the session was cut");
-        }
-        self.connect(at, peer);
-    }
-
-    /// Schedules the transmission of a link's pending frames, and a tick at the link's next deadline.
-    pub(super) fn pump(&mut self, from: usize, to: usize) {
-        let now = self.nodes[from].clock(self.now);
-        let (run, skew) = (self.nodes[from].run, self.nodes[from].skew);
-        let Some(side) = self.nodes[from].sides[to].as_mut() else { return };
-        side.link.set_lossless(self.network.is_only_slow(from, to));
-        let is_free_at = self.network.bandwidth(from, to).frames_end();
-        let (from, to) = (from as u16, to as u16);
-        let ready = side.link.tick(now);
-        if !side.transmitting && ready {
-            side.transmitting = true;
-            let delay = self.random.of(Source::Link(from.into(), to.into())).u64(1000..60_000);
-            self.queue.plan(Time(self.now.0 + delay).max(is_free_at), SimEvent::Transmit { from, to, run });
-        }
-        if let Some(deadline) = side.link.deadline().filter(|deadline| *deadline > now) {
-            let at = Time(deadline.0.saturating_sub(skew));
-            if side.tick_at.is_none_or(|planned| planned > at) {
-                side.tick_at = Some(at);
-                self.queue.plan(at, SimEvent::Tick { from, to, run });
-            }
-        }
-    }
-
-    pub(super) fn tick(&mut self, from: usize, to: usize) {
-        if let Some(side) = self.nodes[from].sides[to].as_mut()
-            && side.tick_at.is_some_and(|at| at <= self.now)
-        {
-            side.tick_at = None;
-        }
-        self.pump(from, to);
-    }
-
-    /// Sends a link's pending frames and applies the network faults.
-    pub(super) fn transmit(&mut self, from: usize, to: usize) {
-        let now = self.nodes[from].clock(self.now);
-        let incarnation = self.nodes[from].incarnation();
-        let Some(side) = self.nodes[from].sides[to].as_mut() else { return };
-        side.transmitting = false;
-        let (Some(epoch), peer) = (side.link.epoch(), side.link.peer()) else { return };
-        let World { network, queue, faults, counts, trace, random, now: sent_at, .. } = self;
-        let rng = random.of(Source::Link(from, to));
-        let passes = network.passes(from, to);
-        let mut count = |what| *counts.entry(what).or_insert(0) += 1;
-        let budget = if network.bandwidth(from, to).is_limited() { THIN_WRITE_BYTES } else { WRITE_BYTES };
-        let was_only_slow = network.is_only_slow(from, to);
-        side.link.transmit(now, budget, &mut |header: &FrameHeader, block: &Bytes| {
-            count("frames");
-            let frame = peer.and_then(|peer| frame(header, peer));
-            let mut pass = |how| frame.into_iter().for_each(|frame| trace.pass(*sent_at, incarnation, how, frame));
-            pass(FrameFate::Sent);
-            let left_at = network.bandwidth_mut(from, to).send_frame(FrameHeader::BYTES + block.len(), *sent_at);
-            if !passes {
-                network.pair(from, to).has_lost = true;
-                pass(FrameFate::Lost);
-                return count("frames lost in partitions");
-            }
-            if faults.loss > 0.0 && rng.f64() < faults.loss {
-                network.pair(from, to).has_lost = true;
-                pass(FrameFate::Lost);
-                return count("frames lost");
-            }
-            let twice = faults.duplication > 0.0 && rng.f64() < faults.duplication;
-            for copy in 0..=usize::from(twice) {
-                let range = faults.delay.0.as_nanos() as u64..=faults.delay.1.as_nanos() as u64;
-                let mut at = Time(left_at.0 + rng.u64(range));
-                let reordered = faults.reordering > 0.0 && rng.f64() < faults.reordering;
-                if copy == 1 {
-                    count("frames duplicated");
-                } else if reordered {
-                    count("frames reordered");
-                    network.pair(from, to).has_lost = true;
-                    at = at + faults.delay.1;
-                } else {
-                    let way = network.way(from, to);
-                    at = at.max(Time(way.arrives_at.0 + 1));
-                    way.arrives_at = at;
-                }
-                let frame =
-                    SimEvent::Frame { from: from as u16, to: to as u16, epoch, header: *header, block: block.clone() };
-                queue.plan(at, frame);
-            }
-        });
-        self.pump(from, to);
-        // The lost frame may have been an acknowledgement, so the other side needs its timer again.
-        if was_only_slow && !self.network.is_only_slow(from, to) && self.nodes[to].up {
-            self.pump(to, from);
-        }
-    }
-
-    /// A frame arrives.
-    pub(super) fn receive(&mut self, from: usize, at: usize, epoch: u64, header: &FrameHeader, block: Bytes) {
-        let node = &mut self.nodes[at];
-        let now = node.clock(self.now);
-        let Some(side) = node.sides.get_mut(from).and_then(Option::as_mut) else { return };
-        let Some(peer) = side.link.peer() else { return self.lose_early_frame(from, at) };
-        if header.what == Frame::Leave {
-            if side.link.epoch() == Some(epoch) {
-                self.forget_peer(at, peer, EndReason::Left);
-            }
-            return;
-        }
-        let mut credits: Vec<(Kind, u64)> = Vec::new();
-        let accept = side.link.receive(epoch, header, now, &mut credits);
-        // A frame can arrive before this side has opened the session.
-        if accept == FrameVerdict::Stale && self.network.session(from, at) == Some(epoch) {
-            self.lose_early_frame(from, at);
-        }
-        let node = &mut self.nodes[at];
-        if accept == FrameVerdict::Deliver {
-            node.heard.insert(peer, now);
-            let me = node.incarnation();
-            frame(header, peer).into_iter().for_each(|frame| self.trace.pass(self.now, me, FrameFate::Arrived, frame));
-            let node = &self.nodes[at];
-            match node.cell(header.component) {
-                Some(cell) => self.hand(at, cell, ErasedInput::Messages { from: peer, block }),
-                None => self.count("blocks for no component"),
-            }
-        } else if planted!(self.network.planted.acks_heard) {
-            node.heard.insert(peer, now);
-        }
-        for (component, bytes) in credits {
-            if let Some(cell) = self.nodes[at].cell(component)
-                && self.nodes[at].cells[cell].wants_credit
-            {
-                self.hand(at, cell, ErasedInput::Credit { incarnation: peer, bytes });
-            }
-        }
-        if self.network.pair(from, at).has_lost && self.owes_nothing(from, at) && self.owes_nothing(at, from) {
-            self.network.pair(from, at).has_lost = false;
-        }
-        if header.lane != Lane::Probe || !self.nodes[at].up {
-            self.pump(at, from);
-        }
-    }
-
-    fn owes_nothing(&self, from: usize, to: usize) -> bool {
-        let side = self.nodes[from].sides.get(to).and_then(Option::as_ref);
-        side.is_some_and(|side| Lane::ALL.iter().all(|lane| side.link.queued_bytes(*lane) == 0))
-    }
-
-    fn lose_early_frame(&mut self, from: usize, at: usize) {
-        let was_only_slow = self.network.is_only_slow(from, at);
-        self.network.pair(from, at).has_lost = true;
-        if was_only_slow && self.nodes[from].up {
-            self.pump(from, at);
-        }
-    }
-
-    /// Ends a peer's incarnation on node `at`, because the peer was excluded or has left.
-    pub(super) fn forget_peer(&mut self, at: usize, incarnation: Incarnation, why: EndReason) {
-        let node = &mut self.nodes[at];
-        let last = node.refused.entry(incarnation.node).or_insert(0);
-        if *last >= incarnation.number.0 || incarnation == Incarnation::new(node.id, node.incarnation_number) {
-            return;
-        }
-        *last = incarnation.number.0;
-        let peer = self.index_of(incarnation.node);
-        let side = peer.and_then(|peer| self.nodes[at].sides[peer].as_mut());
-        if let Some(side) = side {
-            match side.link.peer() {
-                Some(known) if known > incarnation => return,
-                Some(known) if known == incarnation => side.link.end(),
-                _ => {}
-            }
-        }
-        self.peer_changed(at, PeerChange::Ended { incarnation, why });
-        if let Some(peer) = peer
-            && self.nodes[peer].incarnation() == incarnation
-            && self.network.session(at, peer).is_some()
-        {
-            self.drop_session(at, peer);
-        }
-    }
+/// Bugs of the driver, for the tests that must catch them.
+#[cfg(feature = "lab")]
+#[derive(Default)]
+pub(super) struct DriverMutants {
+    /// In every link.
+    pub(super) link: Option<link::Mutant>,
+    /// A link's acknowledgements count as signs of life.
+    pub(super) acks_heard: bool,
 }

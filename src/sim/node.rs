@@ -1,16 +1,17 @@
 //! A simulated node: its current incarnation, its knowledge of peers, and the state that survives a restart.
 
-use super::disk::{Storage, SurvivingDisk};
+use super::disk::Storage;
+use super::faults::SurvivingDisk;
 use super::queue::SimEvent;
-use super::simulated_user::SimulatedUser;
 use super::stream::SimStreams;
-use super::wall_clock::WallClock;
+use crate::base::codec::BatchBuilder;
 use crate::base::error::{CallError, Fault};
 use crate::base::event::{AnyEvent, EventType};
 use crate::base::id::{Incarnation, Kind, NodeId};
 use crate::base::time::Time;
 use crate::component::{
-    AnyComponent, ComponentStack, Erased, ErasedInput, LoadSample, Members, PeerRole, ReplyTo, TimerId,
+    AnyComponent, ComponentStack, Erased, ErasedInput, LoadSample, Members, PeerRole, Progress, ReplyTo, Target,
+    TimerId,
 };
 use crate::protocol::link::Link;
 use std::collections::{BTreeMap, VecDeque};
@@ -19,6 +20,8 @@ use std::time::Duration;
 
 /// Frames that wait for a paused node; more are lost.
 const HELD_FRAMES_MAX: usize = 4096;
+/// The name of the user's component.
+pub(super) const APP: &str = "app";
 
 /// The code that runs in a cell.
 pub(super) enum CellBody {
@@ -53,7 +56,7 @@ pub(super) struct LinkHalf {
 
 /// A planned crash of a node.
 #[derive(Copy, Clone)]
-pub(super) struct Doom {
+pub(super) struct PlannedCrash {
     /// The restart that follows the crash; `None` if the test restarts the node.
     pub(super) restart: Option<Restart>,
 }
@@ -92,20 +95,24 @@ pub(super) struct SimNode {
     /// Whether the components are frozen. The links keep running.
     pub(super) hung: bool,
     /// The crash that is due between two effects of the next step.
-    pub(super) doom: Option<Doom>,
+    pub(super) planned_crash: Option<PlannedCrash>,
     /// The machine load that the test has set. Survives restarts.
     pub(super) load: Option<LoadSample>,
     /// How far its clock has jumped, in nanoseconds.
     pub(super) skew: u64,
     pub(super) wall_clock: WallClock,
     pub(super) cells: Vec<SimCell>,
-    pub(super) sides: Vec<Option<LinkHalf>>,
+    /// This node's half of the link to each other node, by that node's index. `None` if the two never connect.
+    pub(super) links: Vec<Option<LinkHalf>>,
     /// For each peer, the highest incarnation number that this node refuses.
     pub(super) refused: BTreeMap<NodeId, u64>,
     pub(super) retained: BTreeMap<(EventType, u64), AnyEvent>,
+    /// The calls that wait for an answer, each with its timeout.
     pub(super) pending: Vec<(ReplyTo, Duration)>,
+    /// The outcomes of the test's calls by token, until the test takes them.
     pub(super) answers: BTreeMap<u64, Result<Erased, CallError>>,
     pub(super) members: Members,
+    /// When each peer was last heard from, by this node's clock.
     pub(super) heard: BTreeMap<Incarnation, Time>,
     pub(super) streams: SimStreams,
     /// The disk. Survives restarts; only a machine crash loses unsynced data.
@@ -113,7 +120,7 @@ pub(super) struct SimNode {
     /// What each sync takes, besides the time of any disk operation.
     pub(super) sync_time: std::time::Duration,
     /// Times of the recent restarts that component faults caused.
-    pub(super) fallen: VecDeque<Time>,
+    pub(super) recent_restarts: VecDeque<Time>,
     pub(super) faults: Vec<(Incarnation, Fault)>,
 }
 
@@ -136,12 +143,12 @@ impl SimNode {
             held: Vec::new(),
             held_frames: 0,
             hung: false,
-            doom: None,
+            planned_crash: None,
             load: None,
             skew: 0,
             wall_clock: WallClock::default(),
             cells: Vec::new(),
-            sides: Vec::new(),
+            links: Vec::new(),
             refused: BTreeMap::new(),
             retained: BTreeMap::new(),
             pending: Vec::new(),
@@ -151,7 +158,7 @@ impl SimNode {
             streams: SimStreams::default(),
             storage: Storage::default(),
             sync_time: std::time::Duration::ZERO,
-            fallen: VecDeque::new(),
+            recent_restarts: VecDeque::new(),
             faults: Vec::new(),
         }
     }
@@ -206,9 +213,9 @@ impl SimNode {
         self.run += 1;
         self.paused = false;
         self.hung = false;
-        self.doom = None;
+        self.planned_crash = None;
         self.cells.clear();
-        self.sides.clear();
+        self.links.clear();
         self.refused.clear();
         self.retained.clear();
         self.heard.clear();
@@ -222,3 +229,57 @@ impl SimNode {
         }
     }
 }
+
+/// The error of a machine's wall clock, which survives restarts. Until the clock is set, it shows the virtual time,
+/// which begins in 1970.
+#[derive(Clone, Copy, Default)]
+pub(super) struct WallClock {
+    error_ms: i64,
+    drift: f64,
+    set_at: Time,
+}
+
+impl WallClock {
+    pub(super) fn new(error_ms: i64, drift: f64, set_at: Time) -> Self {
+        WallClock { error_ms, drift, set_at }
+    }
+
+    /// Returns how many milliseconds the clock is ahead at the world's time `now`.
+    pub(super) fn error_ms(&self, now: Time) -> i64 {
+        self.error_ms.saturating_add(((now.0 - self.set_at.0) as f64 * self.drift / 1e6) as i64)
+    }
+}
+
+/// Stands in for the user of one incarnation if its stack has no component `app`: broadcasts the test's messages, and
+/// receives the deliveries.
+#[derive(Default)]
+pub(super) struct SimulatedUser {
+    /// The messages broadcast since the last step, collected in batches.
+    outgoing: Vec<(Kind, Target, BatchBuilder)>,
+    pub(super) progress: BTreeMap<(Kind, Target), Progress>,
+    /// How long the user takes to handle its inputs.
+    pub(super) slowness: Duration,
+}
+
+impl SimulatedUser {
+    pub(super) fn broadcast(&mut self, via: Kind, target: Target, body: &[u8]) {
+        let at = self.outgoing.iter().position(|(to, whom, _)| (*to, *whom) == (via, target)).unwrap_or_else(|| {
+            self.outgoing.push((via, target, BatchBuilder::default()));
+            self.outgoing.len() - 1
+        });
+        self.outgoing[at].2.push(|out| out.extend_from_slice(body));
+    }
+
+    /// Takes the broadcasts since the last step, as requests to the delivery components.
+    pub(super) fn requests(&mut self) -> Vec<(Kind, ErasedInput)> {
+        let taken = self.outgoing.drain(..).filter_map(|(via, target, mut builder)| {
+            let batch = builder.take()?;
+            Some((via, ErasedInput::Request { from: Kind::of(APP), target, batch }))
+        });
+        taken.collect()
+    }
+}
+
+/// A node's index in its world.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct NodeIndex(pub usize);

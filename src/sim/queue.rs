@@ -14,7 +14,7 @@ pub(super) enum SimEvent {
     /// A timer comes due, unless it was cancelled or the clock jumped.
     Timer { node: u16, run: u32, cell: u16, id: TimerId },
     /// An input, such as the result of a job, arrives in a component's mailbox.
-    Hand { node: u16, run: u32, cell: u16, item: Box<ErasedInput> },
+    Input { node: u16, run: u32, cell: u16, item: Box<ErasedInput> },
     /// A disk operation is performed.
     Disk { node: u16, run: u32, cell: u16, op: Box<(crate::component::Token, crate::component::DiskOp)> },
     /// A call was not answered in time.
@@ -34,7 +34,7 @@ pub(super) enum SimEvent {
     /// A side of a session notices its end.
     Close { at: u16, run: u32, peer: u16, epoch: u64 },
     /// A node starts a new incarnation.
-    Start { node: u16, run: u32, at_least: u64, kept: super::disk::SurvivingDisk },
+    Start { node: u16, run: u32, at_least: u64, kept: super::faults::SurvivingDisk },
     /// A paused node resumes.
     Resume { node: u16, pause: u32 },
     /// A full disk has room again.
@@ -44,7 +44,7 @@ pub(super) enum SimEvent {
     /// A fault of this class is injected, unless the chaos phase has ended.
     Chaos { class: u8, phase: u32 },
     /// Crashes a node that should crash between two effects but has produced none.
-    Doom { node: u16, run: u32 },
+    Crash { node: u16, run: u32 },
     /// Something happens to a future.
     Task(TaskEvent),
 }

@@ -22,9 +22,9 @@ pub(super) enum Source {
     Link(usize, usize),
 }
 
-/// See the module.
+/// The generators of a world: three that all sources share, or one for each source.
 pub(super) enum Randomness {
-    /// Users' tests may pin seeds, so each draw must keep its generator and its turn.
+    /// Users' tests may pin seeds, so no draw may move to another generator or change its order.
     Shared { network: Rng, disks: Rng, rest: Rng },
     /// For each variant of [`Source`], the generators that are in use.
     Separate { seed: u64, streams: Box<[Vec<Rng>; 7]> },

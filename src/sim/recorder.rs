@@ -30,7 +30,7 @@ pub enum RecordedEffect {
 
 #[derive(Default)]
 pub struct EffectRecorder {
-    pub acts: Vec<RecordedEffect>,
+    pub effects: Vec<RecordedEffect>,
     pub bytes: Vec<u8>,
     pub heard: BTreeMap<Incarnation, Time>,
     /// How far the node's wall clock is ahead.
@@ -70,45 +70,45 @@ impl Outbox for EffectRecorder {
     fn send(&mut self, to: To, lane: Lane, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
         let message = self.encode(write);
         let bytes = item_bytes(message.len());
-        self.acts.push(RecordedEffect::Send { to, lane, message, shown: self.next.take() });
+        self.effects.push(RecordedEffect::Send { to, lane, message, shown: self.next.take() });
         bytes
     }
     fn deliver(&mut self, channel: Kind, batch: DeliveredBatch) {
-        self.acts.push(RecordedEffect::Deliver(channel, batch));
+        self.effects.push(RecordedEffect::Deliver(channel, batch));
     }
     fn consumed(&mut self, via: Kind, channel: Kind, bytes: u64) {
-        self.acts.push(RecordedEffect::Consumed { via, channel, bytes });
+        self.effects.push(RecordedEffect::Consumed { via, channel, bytes });
     }
     fn request(&mut self, via: Kind, target: Target, write: &mut dyn FnMut(&mut Vec<u8>)) {
         let message = self.encode(write);
-        self.acts.push(RecordedEffect::Request { via, target, message });
+        self.effects.push(RecordedEffect::Request { via, target, message });
     }
     fn progress(&mut self, to: Kind, progress: Progress) {
-        self.acts.push(RecordedEffect::Progress(to, progress));
+        self.effects.push(RecordedEffect::Progress(to, progress));
     }
     fn call(&mut self, token: Token, call: AnyCall, deadline: Time) {
-        self.acts.push(RecordedEffect::Call { token, call, deadline });
+        self.effects.push(RecordedEffect::Call { token, call, deadline });
     }
     fn reply(&mut self, to: ReplyTo, value: Erased) {
-        self.acts.push(RecordedEffect::Reply(to, value));
+        self.effects.push(RecordedEffect::Reply(to, value));
     }
     fn publish(&mut self, event: AnyEvent) {
-        self.acts.push(RecordedEffect::Publish(event));
+        self.effects.push(RecordedEffect::Publish(event));
     }
     fn timer(&mut self, timer: TimerId, at: Option<Time>) {
-        self.acts.push(RecordedEffect::Timer(timer, at));
+        self.effects.push(RecordedEffect::Timer(timer, at));
     }
     fn job(&mut self, token: Token, job: Box<dyn FnOnce() -> Erased + Send>) {
-        self.acts.push(RecordedEffect::Job(token, job));
+        self.effects.push(RecordedEffect::Job(token, job));
     }
     fn disk(&mut self, token: Token, op: DiskOp) {
-        self.acts.push(RecordedEffect::Disk(token, op));
+        self.effects.push(RecordedEffect::Disk(token, op));
     }
     fn stream(&mut self, id: StreamId, op: StreamOp) {
-        self.acts.push(RecordedEffect::Stream(id, op));
+        self.effects.push(RecordedEffect::Stream(id, op));
     }
     fn exclude(&mut self, incarnation: Incarnation) {
-        self.acts.push(RecordedEffect::Exclude(incarnation));
+        self.effects.push(RecordedEffect::Exclude(incarnation));
     }
     fn wall_ms(&self, now: Time) -> u64 {
         (now.0 / 1_000_000).saturating_add_signed(self.wall_error_ms)

@@ -1,9 +1,8 @@
 //! Checks a property in many worlds. For a failing seed, prints the replay command and the smallest run that fails in
 //! the same way.
 
-use super::batch::{ParallelRun, SeedSummary};
+use super::batch::{ParallelRun, RunResult, SeedSummary};
 use super::check::Violation;
-use super::outcome::RunResult;
 use super::setup::Setup;
 use super::shrink::{Smallest, shrink};
 use super::world::{EventCounts, with_messages};

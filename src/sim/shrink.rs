@@ -8,7 +8,7 @@
 //! After Zeller and Hildebrandt, *Simplifying and Isolating Failure-Inducing
 //! Input* (TSE 2002). The paper removes parts of the input; this module reduces parameters of the run.
 
-use super::outcome::RunResult;
+use super::batch::RunResult;
 use super::setup::{FaultClass, FaultClasses, Setup};
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Property checkers, one per file. They need only a trace as input.
+//! Property checkers. They need only a trace as input.
 //!
 //! The checkers distinguish three kinds of incarnations:
 //!
@@ -16,31 +16,19 @@
 //!
 //! Messages are identified by their bodies, so each broadcast of a checked run needs a unique body.
 
-mod agreement;
-mod causal_order;
+mod broadcast;
 mod detector;
-mod fifo_order;
 mod history;
 mod linearizable;
 mod membership;
-mod no_creation;
-mod no_duplication;
 mod perfect_link;
-mod uniform_agreement;
-mod validity;
 
-pub use agreement::agreement;
-pub use causal_order::causal_order;
+pub use broadcast::{agreement, causal_order, fifo_order, no_creation, no_duplication, uniform_agreement, validity};
 pub use detector::{Opinion, completeness, eventual_accuracy};
-pub use fifo_order::fifo_order;
 pub use history::{BroadcastRecord, DeliveryEvent, DeliveryHistory, Reported};
 pub use linearizable::{Object, TimedCall, linearizable};
 pub use membership::decided_by_majority;
-pub use no_creation::no_creation;
-pub use no_duplication::no_duplication;
 pub use perfect_link::{Passed, perfect_link};
-pub use uniform_agreement::uniform_agreement;
-pub use validity::validity;
 
 use thiserror::Error;
 
@@ -97,7 +85,7 @@ pub fn all_hold(results: impl IntoIterator<Item = Result<(), Violation>>) -> Res
 
 /// Hand-made traces for the checkers' own tests.
 #[cfg(test)]
-mod hand {
+mod fixtures {
     use super::*;
     use crate::base::event::{AnyEvent, Event};
     use crate::base::id::{Incarnation, Kind, MessageId, NodeId};

@@ -3,7 +3,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `data`, `drawing` | the facts of the run, and their collection from the records |
+//! | `data` | the facts of the run, and their collection from the records |
 //! | `troubles` | spans in which nodes were down, paused or cut off |
 //! | `outcome` | whether each message arrived |
 //! | `verdict`, `steps` | the headline; the list of events |
@@ -11,7 +11,6 @@
 //! | `model.js`, `paint.js`, `details.js`, `page.js` | the state of the page; the drawing; the texts; the controls |
 
 mod data;
-mod drawing;
 mod html;
 mod outcome;
 mod steps;

@@ -33,21 +33,16 @@
 //!
 //! New directories are durable at once, as in the runtime.
 
-mod content;
-mod damage;
-mod disk_fault_injection;
-mod faults;
 mod file;
 mod names;
 mod storage;
 #[cfg(test)]
 mod tests;
 
-pub(super) use faults::CrashLoss;
-pub use faults::{DiskFault, DiskFaults, SurvivingDisk};
 pub use storage::DiskSnapshot;
 pub(super) use storage::Storage;
 
+use super::faults::{CrashLoss, DiskFault, DiskFaults};
 use crate::component::{DiskDone, DiskOp, Successes, check_name, file_to_read};
 use bytes::Bytes;
 use fastrand::Rng;
@@ -63,7 +58,7 @@ use std::sync::Arc;
 pub(super) struct SimDisk {
     names: Names,
     files: BTreeMap<Inode, SimFile>,
-    made: Inode,
+    last_inode: Inode,
     /// Pending faults. Each makes the next operation of its kind fail.
     armed: Vec<DiskFault>,
     /// The bytes of files whose reads fail, also after a crash.
@@ -106,7 +101,7 @@ impl SimDisk {
     fn perform_plain(&mut self, op: DiskOp, room: Option<u64>, rng: &mut Rng) -> io::Result<DiskDone> {
         op.check()?;
         if let Some((from, to)) = op.as_link() {
-            self.strikes(DiskFault::Write)?;
+            self.take_fault(DiskFault::Write)?;
             return self.names.link(from, to).map(|()| DiskDone::Ok);
         }
         let renames = matches!(
@@ -125,7 +120,7 @@ impl SimDisk {
             }
             DiskOp::Allocate { name, bytes } => {
                 let inode = self.file_for_writing(&name)?;
-                self.strikes(DiskFault::Write)?;
+                self.take_fault(DiskFault::Write)?;
                 let file = self.file(inode);
                 if room.is_some_and(|room| bytes.saturating_sub(file.len()) > room) {
                     return Err(Errno::NOSPC.into());
@@ -134,7 +129,7 @@ impl SimDisk {
             }
             DiskOp::Sync { name } => {
                 let inode = self.names.find(&name)?;
-                match self.strikes(DiskFault::Sync) {
+                match self.take_fault(DiskFault::Sync) {
                     Ok(()) => self.file(inode).sync(),
                     Err(error) => {
                         self.file(inode).fail_sync(rng);
@@ -144,13 +139,13 @@ impl SimDisk {
             }
             DiskOp::Replace { name, bytes } => self.replace(&name, bytes, room, rng)?,
             DiskOp::Rename { from, to } => {
-                self.strikes(DiskFault::Write)?;
+                self.take_fault(DiskFault::Write)?;
                 self.names.rename(&from, &to)?;
             }
             DiskOp::SyncDir { name } => self.sync_directory(&name, rng)?,
             DiskOp::Read { name, offset, bytes } => {
                 let inode = self.names.find(file_to_read(&name).0)?;
-                self.strikes(DiskFault::Read)?;
+                self.take_fault(DiskFault::Read)?;
                 if let Some((bad, errno)) = self.unreadable.get(&inode)
                     && offset.max(bad.start) < offset.saturating_add(bytes).min(bad.end)
                 {
@@ -160,13 +155,13 @@ impl SimDisk {
                 return Ok(DiskDone::Read(bytes));
             }
             DiskOp::List { name } => {
-                self.strikes(DiskFault::Read)?;
+                self.take_fault(DiskFault::Read)?;
                 let files = self.names.list(&name)?;
                 let sized = files.into_iter().map(|(name, inode)| (name.to_owned(), self.files[&inode].len()));
                 return Ok(DiskDone::List(sized.collect()));
             }
             DiskOp::Remove { name } => {
-                self.strikes(DiskFault::Write)?;
+                self.take_fault(DiskFault::Write)?;
                 match self.names.find(&name) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     found => {
@@ -177,7 +172,7 @@ impl SimDisk {
             }
         }
         if renames {
-            self.forget_nameless();
+            self.delete_unnamed_files();
         }
         Ok(DiskDone::Ok)
     }
@@ -198,7 +193,7 @@ impl SimDisk {
     /// # Errors
     /// EIO if a fault is pending.
     pub(super) fn read_on(&mut self, reading: &mut SimFileRead, bytes: u64) -> io::Result<Bytes> {
-        self.strikes(DiskFault::Read)?;
+        self.take_fault(DiskFault::Read)?;
         let wanted = bytes.min(reading.end.saturating_sub(reading.offset));
         let read = self.files.get(&reading.inode).map(|file| file.read(reading.offset, wanted)).unwrap_or_default();
         reading.offset = if (read.len() as u64) < wanted { reading.end } else { reading.offset + read.len() as u64 };
@@ -225,6 +220,14 @@ impl SimDisk {
         }
     }
 
+    /// Lets each read of these `bytes` of `file` fail with `errno`, if the file exists.
+    #[cfg(feature = "lab")]
+    pub(super) fn fail_reads(&mut self, file: &str, bytes: std::ops::Range<u64>, errno: Errno) {
+        if let Ok(inode) = self.names.find(file) {
+            self.unreadable.insert(inode, (bytes, errno));
+        }
+    }
+
     /// Returns the total length of all named files in bytes, including holes.
     pub(super) fn used(&self) -> u64 {
         BTreeSet::from_iter(self.names.seen()).iter().map(|inode| self.files[inode].len()).sum()
@@ -247,7 +250,7 @@ impl SimDisk {
         for file in self.files.values_mut() {
             file.crash(faults, rng, loss);
         }
-        self.forget_nameless();
+        self.delete_unnamed_files();
     }
 
     /// Flips a bit in a file's durable content. Returns false if the bit does not exist.
@@ -285,46 +288,46 @@ impl SimDisk {
         if let Ok(inode) = self.names.find(name) {
             return Ok(inode);
         }
-        self.made += 1;
-        self.files.insert(self.made, SimFile::default());
-        self.names.create(name, self.made);
-        Ok(self.made)
+        self.last_inode += 1;
+        self.files.insert(self.last_inode, SimFile::default());
+        self.names.create(name, self.last_inode);
+        Ok(self.last_inode)
     }
 
     fn write(&mut self, inode: Inode, offset: u64, bytes: Bytes, room: Option<u64>, rng: &mut Rng) -> io::Result<()> {
-        let struck = self.strikes(DiskFault::Write);
+        let injected = self.take_fault(DiskFault::Write);
         let file = self.file(inode);
         let fitting = room.map_or(u64::MAX, |room| (file.len() + room).saturating_sub(offset));
         let fitting = fitting.min(bytes.len() as u64) as usize;
-        let written = if struck.is_ok() { fitting } else { rng.usize(0..=fitting) };
+        let written = if injected.is_ok() { fitting } else { rng.usize(0..=fitting) };
         let whole = written == bytes.len();
         file.write(offset, bytes.slice(..written));
-        struck?;
+        injected?;
         if whole { Ok(()) } else { Err(Errno::NOSPC.into()) }
     }
 
     /// Writes and syncs a new file, renames it over the old file, and syncs the directory.
     fn replace(&mut self, name: &str, bytes: Bytes, room: Option<u64>, rng: &mut Rng) -> io::Result<()> {
         self.names.make_room(name)?;
-        self.strikes(DiskFault::Write)?;
+        self.take_fault(DiskFault::Write)?;
         if room.is_some_and(|room| bytes.len() as u64 > room) {
             return Err(Errno::NOSPC.into());
         }
         let on_the_directory = rng.bool();
         if !on_the_directory {
-            self.strikes(DiskFault::Sync)?;
+            self.take_fault(DiskFault::Sync)?;
         }
         let mut file = SimFile::default();
         file.write(0, bytes);
         file.sync();
-        self.made += 1;
-        self.files.insert(self.made, file);
-        self.names.create(name, self.made);
+        self.last_inode += 1;
+        self.files.insert(self.last_inode, file);
+        self.names.create(name, self.last_inode);
         self.sync_directory(parent(name), rng)
     }
 
     fn sync_directory(&mut self, name: &str, rng: &mut Rng) -> io::Result<()> {
-        match self.strikes(DiskFault::Sync) {
+        match self.take_fault(DiskFault::Sync) {
             Ok(()) => self.names.sync(name),
             Err(error) => {
                 self.names.fail_sync(name, rng)?;
@@ -334,7 +337,7 @@ impl SimDisk {
     }
 
     /// Fails with EIO if `fault` is pending, and clears the fault.
-    fn strikes(&mut self, fault: DiskFault) -> io::Result<()> {
+    fn take_fault(&mut self, fault: DiskFault) -> io::Result<()> {
         match self.armed.iter().position(|armed| *armed == fault) {
             Some(at) => {
                 self.armed.remove(at);
@@ -345,7 +348,7 @@ impl SimDisk {
     }
 
     /// Deletes all unnamed files, except files that a stream still reads.
-    fn forget_nameless(&mut self) {
+    fn delete_unnamed_files(&mut self) {
         let named = self.names.in_use();
         self.files.retain(|inode, file| named.contains(inode) || file.is_read());
     }

@@ -1,8 +1,8 @@
 //! The directory tree of a component: durable file names and unsynced changes. A name maps to an inode, so a rename
 //! does not affect the file's content.
 
-use super::faults::{CrashLoss, DiskFaults};
 use super::file::spared;
+use crate::sim::faults::{CrashLoss, DiskFaults};
 use fastrand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};

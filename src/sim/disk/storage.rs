@@ -1,12 +1,23 @@
 //! A node's whole disk, with one directory per component. The directories share the free space and crash together.
+//!
+//! Also damages synced data, as failing devices, repairs of a file system and operators do.
 
-use super::{CrashLoss, DiskFault, DiskFaults, SimDisk, SimFileRead, SurvivingDisk};
+use super::file::SimFile;
+use super::names::parent;
+use super::{SimDisk, SimFileRead};
 use crate::base::id::Kind;
 use crate::component::{DiskDone, DiskOp};
+use crate::sim::faults::{CrashLoss, DiskFault, DiskFaults, SurvivingDisk};
 use bytes::Bytes;
 use fastrand::Rng;
+use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::io;
+
+/// Never damaged: operators edit this file, so it has no checksum that could reveal damage.
+const LIMITS_FILE: &str = "LIMITS";
+/// Never damaged: this file only reserves disk space, and holds no data.
+const RESERVE_FILE: &str = "ballast";
 
 /// The durable state of a node's disk at one moment: see [`World::save_disk`](crate::sim::World::save_disk).
 #[derive(Clone)]
@@ -23,7 +34,7 @@ impl std::fmt::Debug for DiskSnapshot {
 #[derive(Default)]
 pub(in crate::sim) struct Storage {
     /// Number of performed operations.
-    pub(super) operations: u64,
+    pub(in crate::sim) operations: u64,
     disks: BTreeMap<Kind, SimDisk>,
     /// The durable state at the last snapshot.
     older: BTreeMap<Kind, SimDisk>,
@@ -67,30 +78,30 @@ impl Storage {
         self.space.map(|space| space.saturating_sub(self.disks.values().map(SimDisk::used).sum()))
     }
 
-    pub(super) fn set_space(&mut self, bytes: Option<u64>) {
+    pub(in crate::sim) fn set_space(&mut self, bytes: Option<u64>) {
         self.space = bytes;
     }
 
-    pub(super) fn has_unsynced_writes(&self) -> bool {
+    pub(in crate::sim) fn has_unsynced_writes(&self) -> bool {
         self.disks.values().any(SimDisk::has_unsynced_writes)
     }
 
     #[cfg(feature = "lab")]
-    pub(super) fn writes_in(&self, directory: &str) -> bool {
+    pub(in crate::sim) fn writes_in(&self, directory: &str) -> bool {
         self.disks.values().any(|disk| disk.written_file(directory).is_some())
     }
 
     #[cfg(feature = "lab")]
-    pub(super) fn tear_write(&mut self, directory: &str, rng: &mut Rng) {
+    pub(in crate::sim) fn tear_write(&mut self, directory: &str, rng: &mut Rng) {
         self.disks.values_mut().for_each(|disk| disk.tear_write(directory, rng));
     }
 
     #[cfg(feature = "lab")]
-    pub(super) fn disk(&mut self, component: Kind) -> &mut SimDisk {
+    pub(in crate::sim) fn disk(&mut self, component: Kind) -> &mut SimDisk {
         self.disks.entry(component).or_default()
     }
 
-    pub(super) fn arm(&mut self, component: Kind, fault: DiskFault) {
+    pub(in crate::sim) fn arm(&mut self, component: Kind, fault: DiskFault) {
         self.disks.entry(component).or_default().arm(fault);
     }
 
@@ -106,16 +117,16 @@ impl Storage {
     }
 
     /// Returns the components that have used the disk.
-    pub(super) fn components(&self) -> impl ExactSizeIterator<Item = Kind> {
+    pub(in crate::sim) fn components(&self) -> impl ExactSizeIterator<Item = Kind> {
         self.disks.keys().copied()
     }
 
-    pub(super) fn flip(&mut self, component: Kind, name: &str, bit: u64) -> bool {
+    pub(in crate::sim) fn flip(&mut self, component: Kind, name: &str, bit: u64) -> bool {
         self.disks.get_mut(&component).is_some_and(|disk| disk.flip(name, bit))
     }
 
     /// Damages a random file. Returns its name and that of the fault.
-    pub(super) fn damage(&mut self, rng: &mut Rng) -> Option<(String, &'static str)> {
+    pub(in crate::sim) fn damage(&mut self, rng: &mut Rng) -> Option<(String, &'static str)> {
         self.disks.values_mut().for_each(SimDisk::write_back);
         let files = self.disks.iter().flat_map(|(component, disk)| disk.targets().map(|name| (*component, name)));
         let (component, name) = rng.choice(Vec::from_iter(files)).map(|(it, name)| (it, name.to_owned()))?;
@@ -159,21 +170,67 @@ impl Storage {
         disks
     }
 
-    pub(super) fn save(&self) -> DiskSnapshot {
+    pub(in crate::sim) fn save(&self) -> DiskSnapshot {
         DiskSnapshot(self.durable())
     }
 
     /// Makes `snapshot` the state that [`SurvivingDisk::Older`] selects.
-    pub(super) fn set_older(&mut self, snapshot: DiskSnapshot) {
+    pub(in crate::sim) fn set_older(&mut self, snapshot: DiskSnapshot) {
         self.older = snapshot.0;
     }
 
     /// Prepares the disk for the next incarnation.
-    pub(super) fn keep(&mut self, kept: SurvivingDisk) {
+    pub(in crate::sim) fn keep(&mut self, kept: SurvivingDisk) {
         match kept {
             SurvivingDisk::All => {}
             SurvivingDisk::Older => self.disks = self.older.clone(),
             SurvivingDisk::Nothing => self.disks.clear(),
         }
+    }
+}
+
+impl SimDisk {
+    /// Lists the files that may be damaged.
+    fn targets(&self) -> impl Iterator<Item = &str> {
+        self.names.paths().filter(|path| ![LIMITS_FILE, RESERVE_FILE].contains(path))
+    }
+
+    /// Stores all writes, as the kernel does after some seconds.
+    fn write_back(&mut self) {
+        self.files.values_mut().for_each(SimFile::sync);
+    }
+
+    /// Damages a file in a random way, and returns the name of that fault. `older` is an earlier state of this disk.
+    fn damage(&mut self, name: &str, older: Option<&SimDisk>, rng: &mut Rng) -> Option<&'static str> {
+        let inode = self.names.find(name).ok()?;
+        let content = self.files[&inode].read(0, self.files[&inode].len());
+        // A preallocated file ends in zeros that nobody needs.
+        let at = rng.usize(..=content.iter().rposition(|byte| *byte != 0)?);
+        let (older, file) = (older.and_then(|disk| disk.files.get(&disk.names.find(name).ok()?)), self.file(inode));
+        let fault = match (rng.u32(..6), older) {
+            (0, _) => {
+                file.write(at as u64, vec![!content[at]].into());
+                "files rotten"
+            }
+            (1, _) => {
+                self.unreadable.insert(inode, (at as u64..at as u64 + 1, Errno::IO));
+                "files unreadable"
+            }
+            (2, _) => {
+                self.names.remove(name);
+                self.names.sync(parent(name)).ok()?;
+                "files missing"
+            }
+            (3, Some(older)) => {
+                *file = older.clone();
+                "files put back"
+            }
+            _ => {
+                file.set_len(at as u64);
+                "files shortened"
+            }
+        };
+        self.file(inode).sync();
+        Some(fault)
     }
 }

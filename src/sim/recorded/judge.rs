@@ -1,7 +1,6 @@
 //! Checks the built-in properties on a recorded trace.
 
-use super::events::{against, missing, passed};
-use super::replay::{Replayed, replay};
+use super::replay::{Replayed, against, missing, passed, replay};
 use crate::base::id::Incarnation;
 use crate::base::trace::Trace;
 use crate::protocol::delivery::{Delivery, Guarantee, Order};
@@ -66,8 +65,8 @@ pub fn judge(kept: &Trace) -> Judgement {
         judgement.partial.push(format!("the trace has {nodes} of {expected} voters: the others are not judged"));
     }
     let whole = replayed.dropped == 0 && !replayed.short;
-    for rung in Delivery::ALL.into_iter().filter(|rung| used(&replayed.trace, *rung)) {
-        ladder(rung, &replayed, whole, &mut judgement);
+    for delivery in Delivery::ALL.into_iter().filter(|delivery| used(&replayed.trace, *delivery)) {
+        check_delivery(delivery, &replayed, whole, &mut judgement);
     }
     if whole {
         // Blocks that are still in flight at the end of a trace do not count as lost.
@@ -109,38 +108,38 @@ fn partial(replayed: &Replayed) -> Vec<String> {
     partial
 }
 
-fn used(trace: &sim::SimTrace, rung: Delivery) -> bool {
+fn used(trace: &sim::SimTrace, delivery: Delivery) -> bool {
     trace.records().iter().any(|record| match &record.what {
-        Seen::Broadcast { via, .. } => *via == rung.kind(),
-        Seen::Delivered { id, .. } => id.delivery == rung.kind(),
+        Seen::Broadcast { via, .. } => *via == delivery.kind(),
+        Seen::Delivered { id, .. } => id.delivery == delivery.kind(),
         _ => false,
     })
 }
 
-fn ladder(rung: Delivery, replayed: &Replayed, whole: bool, judgement: &mut Judgement) {
+fn check_delivery(delivery: Delivery, replayed: &Replayed, whole: bool, judgement: &mut Judgement) {
     let Replayed { trace, voters, unrecorded, .. } = replayed;
-    let told = rung.guarantee() != Guarantee::BestEffort;
+    let reports_missing = delivery.guarantee() != Guarantee::BestEffort;
     let observers = trace.observers().iter().copied();
-    let history = DeliveryHistory::of(trace, rung.kind())
+    let history = DeliveryHistory::of(trace, delivery.kind())
         .following(unrecorded)
         .reporting(trace, &missing)
-        .listening(observers, told);
+        .listening(observers, reports_missing);
     judgement.broadcasts += history.broadcasts.len();
     judgement.deliveries += history.deliveries.len();
-    let of = rung.name();
+    let of = delivery.name();
     judgement.add(of, "no duplication", check::no_duplication(&history));
     if !whole {
         return;
     }
     judgement.add(of, "no creation", check::no_creation(&history));
-    match rung.order() {
+    match delivery.order() {
         Order::None => {}
         Order::Fifo | Order::Total => judgement.add(of, "FIFO order", check::fifo_order(&history)),
         Order::Causal => judgement.add(of, "causal order", check::causal_order(&history)),
     }
     let up: BTreeSet<_> =
         history.judged().map(|incarnation| incarnation.node).filter(|node| voters.contains(node)).collect();
-    if matches!(rung.guarantee(), Guarantee::Uniform) && up.len() <= voters.len() / 2 {
+    if matches!(delivery.guarantee(), Guarantee::Uniform) && up.len() <= voters.len() / 2 {
         let (up, voters) = (up.len(), voters.len());
         judgement.partial.push(format!(
             "{of}: {up} of {voters} voters are up at the end, no majority: agreement and validity are not judged"
@@ -158,7 +157,7 @@ fn ladder(rung: Delivery, replayed: &Replayed, whole: bool, judgement: &mut Judg
             "{of}: no voter is up from the start to the end: messages from before the last starts are not judged"
         ));
     }
-    match rung.guarantee() {
+    match delivery.guarantee() {
         Guarantee::BestEffort => {}
         Guarantee::Reliable => judgement.add(of, "agreement", check::agreement(&history)),
         Guarantee::Uniform | Guarantee::UniformAllAck => {

@@ -4,12 +4,10 @@
 //! [`record`] converts the simulator's in-memory trace to a trace that can be saved. [`replay`] converts it back, for
 //! the checkers of [`crate::sim::check`] or your own checkers. [`judge`] runs the built-in checkers.
 
-mod events;
 mod judge;
 mod record;
 mod replay;
 
-pub use events::{Block, against, missing, passed};
 pub use judge::{Judgement, PropertyResult, judge};
 pub use record::record;
-pub use replay::{Replayed, replay};
+pub use replay::{Block, Replayed, against, missing, passed, replay};

@@ -1,16 +1,20 @@
-//! Converts a saved trace to the simulator's format, which the checkers read.
+//! Converts a saved trace to the simulator's format, which the checkers read, and tells the checkers how to read the
+//! events that protocols publish.
 
-use super::events::Block;
-use crate::base::event::AnyEvent;
+use crate::base::event::{AnyEvent, Event};
 use crate::base::id::{Incarnation, Kind, NodeId};
 use crate::base::time::Time;
 use crate::base::trace::{self, FrameId, Trace, TraceEndReason, TraceEvent};
 use crate::component::{EndReason, Lane, Target};
 use crate::protocol;
+use crate::protocol::delivery::{Delivery, Gap};
+use crate::protocol::failure_detector::Suspicion;
+use crate::protocol::membership::{AckStalled, NeverMet};
 use crate::sim::check::{HUNG, Passed, SETTLED};
 use crate::sim::{self, SimTraceEvent as Seen};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 /// A trace for the checkers, with information about its missing parts.
 pub struct Replayed {
@@ -218,4 +222,31 @@ fn ended_why(why: TraceEndReason) -> EndReason {
         TraceEndReason::Decided => EndReason::Excluded,
         TraceEndReason::Left => EndReason::Left,
     }
+}
+
+/// A block that a link sent or received, published for the checker of links.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub struct Block(pub Passed);
+
+impl Event for Block {
+    const NAME: &'static str = "block";
+}
+
+/// Returns the block that the event reports.
+pub fn passed(event: &AnyEvent) -> Option<Passed> {
+    event.get::<Block>().map(|block| block.0)
+}
+
+/// Returns the batches that a delivery reports as missing, and the incarnation that broadcast them.
+pub fn missing(event: &AnyEvent) -> Option<(Incarnation, RangeInclusive<u64>)> {
+    // A gap of the total order counts log entries, not the batches of one origin.
+    event.get::<Gap>().filter(|gap| gap.delivery != Delivery::Total).map(|gap| (gap.origin, gap.from..=gap.to))
+}
+
+/// Returns the incarnation that the event reports as suspected, stalled or never met (`true`), or as recovered (`false`).
+pub fn against(event: &AnyEvent) -> Option<(Incarnation, bool)> {
+    let suspicion = event.get::<Suspicion>().map(|it| (it.incarnation, it.suspected));
+    suspicion
+        .or_else(|| event.get::<AckStalled>().map(|it| (it.incarnation, it.holding)))
+        .or_else(|| event.get::<NeverMet>().map(|it| (it.0, true)))
 }

@@ -395,7 +395,7 @@ impl IsolatedCluster {
         let mut recorder = EffectRecorder::default();
         let reply_to = ReplyTo { component: ReplyTo::USER, token: Token(0) };
         core.component.step(ErasedInput::Inspect(reply_to), self.now, &mut recorder).ok()?;
-        let inspection: Option<Erased> = recorder.acts.into_iter().find_map(|act| match act {
+        let inspection: Option<Erased> = recorder.effects.into_iter().find_map(|act| match act {
             RecordedEffect::Reply(_, value) => Some(value),
             _ => None,
         });
@@ -423,17 +423,17 @@ impl IsolatedCluster {
                 self.fault = Some((self.incarnation(node), fault));
             }
         }
-        recorder.acts.clear();
+        recorder.effects.clear();
         self.recorder = recorder;
     }
 
     fn perform(&mut self, node: usize, recorder: &mut EffectRecorder) {
-        let doomed = self.nodes[node].doomed && !recorder.acts.is_empty();
-        let cut = if doomed { self.rng.usize(0..=recorder.acts.len()) } else { usize::MAX };
-        let mut acts = std::mem::take(&mut recorder.acts);
+        let doomed = self.nodes[node].doomed && !recorder.effects.is_empty();
+        let cut = if doomed { self.rng.usize(0..=recorder.effects.len()) } else { usize::MAX };
+        let mut effects = std::mem::take(&mut recorder.effects);
         let mut open: [Option<(To, Vec<u8>)>; LANES] = Default::default();
         let incarnation = self.incarnation(node);
-        for act in acts.drain(..).take(cut) {
+        for act in effects.drain(..).take(cut) {
             match act {
                 RecordedEffect::Send { to, lane, message, .. } => {
                     let block = &mut open[lane as usize];
@@ -467,7 +467,7 @@ impl IsolatedCluster {
                 _ => {}
             }
         }
-        recorder.acts = acts;
+        recorder.effects = effects;
         for lane in Lane::ALL {
             if let Some((to, block)) = open[lane as usize].take() {
                 self.send(node, to, lane, block);

@@ -1,12 +1,14 @@
-//! Injects disk faults, either on request of the test or at random.
+//! The disks of a world: performs the components' disk operations, and injects disk faults on request of the test or at
+//! random.
 
-use super::{CrashLoss, DiskFault, DiskSnapshot, SurvivingDisk};
+use super::{NodeIndex, World};
 use crate::base::id::Kind;
 use crate::component::{DiskOp, ErasedInput, Token};
+use crate::sim::disk::DiskSnapshot;
+use crate::sim::faults::{CrashLoss, DiskFault, SurvivingDisk};
 use crate::sim::queue::SimEvent;
 use crate::sim::randomness::Source;
 use crate::sim::trace::SimTraceEvent;
-use crate::sim::{NodeIndex, World};
 use rustix::io::Errno;
 use std::io;
 use std::time::Duration;
@@ -92,7 +94,7 @@ impl World {
         let flipped = self.nodes[node.0].storage.flip(component, file, bit);
         if flipped {
             self.count("bits flipped");
-            self.tell_of_disk(node.0, format!("bit {bit} of {file} flips"));
+            self.trace_disk_event(node.0, format!("bit {bit} of {file} flips"));
         }
         flipped
     }
@@ -105,7 +107,7 @@ impl World {
         let damage = self.nodes[node.0].storage.damage(self.random.of(Source::Disk(node.0)));
         if let Some((name, fault)) = &damage {
             self.count(fault);
-            self.tell_of_disk(node.0, format!("{fault}: {name}"));
+            self.trace_disk_event(node.0, format!("{fault}: {name}"));
         }
         damage.is_some()
     }
@@ -162,37 +164,34 @@ impl World {
         bytes: std::ops::Range<u64>,
         errno: i32,
     ) {
-        let disk = self.nodes[node.0].storage.disk(component);
-        if let Ok(inode) = disk.names.find(file) {
-            disk.unreadable.insert(inode, (bytes, Errno::from_raw_os_error(errno)));
-        }
+        self.nodes[node.0].storage.disk(component).fail_reads(file, bytes, Errno::from_raw_os_error(errno));
     }
 
     /// Performs a component's disk operation.
-    pub(in crate::sim) fn disk_op(&mut self, node: usize, cell: usize, token: Token, op: DiskOp) {
+    pub(super) fn disk_op(&mut self, node: usize, cell: usize, token: Token, op: DiskOp) {
         let component = self.nodes[node].cells[cell].kind;
-        let what = what_for(&op);
+        let what = operation_name(&op);
         let result = self.nodes[node].storage.perform(component, op, self.random.of(Source::Disk(node)));
         if let Err(error) = &result {
             self.disk_failed(node, error, what);
         }
-        self.hand(node, cell, ErasedInput::Disk { token, result });
+        self.enqueue(node, cell, ErasedInput::Disk { token, result });
     }
 
     /// Counts and traces a failed operation if the cause was a disk fault (EIO or ENOSPC).
-    pub(in crate::sim) fn disk_failed(&mut self, node: usize, error: &io::Error, what: &str) {
+    pub(super) fn disk_failed(&mut self, node: usize, error: &io::Error, what: &str) {
         let errno = Errno::from_io_error(error);
         if errno == Some(Errno::IO) {
             self.count("disk errors");
-            self.tell_of_disk(node, format!("{what} fails: EIO"));
+            self.trace_disk_event(node, format!("{what} fails: EIO"));
         } else if errno == Some(Errno::NOSPC) {
             self.count("disk full");
-            self.tell_of_disk(node, format!("{what} fails: ENOSPC"));
+            self.trace_disk_event(node, format!("{what} fails: ENOSPC"));
         }
     }
 
     /// Simulates a machine crash on a node's disk: unsynced data may be lost.
-    pub(in crate::sim) fn crash_disk(&mut self, node: usize) {
+    pub(super) fn crash_disk(&mut self, node: usize) {
         let loss = self.nodes[node].storage.crash(&self.faults.disk, self.random.of(Source::Disk(node)));
         let CrashLoss { writes, torn, reordered, names, flipped } = loss;
         let counts = [
@@ -202,19 +201,19 @@ impl World {
             ("names lost", names),
             ("bits flipped", flipped),
         ];
-        let mut told = Vec::new();
+        let mut text = Vec::new();
         for (what, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
             *self.counts.entry(what).or_insert(0) += count;
-            told.push(format!("{what}: {count}"));
+            text.push(format!("{what}: {count}"));
         }
-        if !told.is_empty() {
-            self.tell_of_disk(node, told.join(", "));
+        if !text.is_empty() {
+            self.trace_disk_event(node, text.join(", "));
         }
     }
 
     /// Prepares the disk for the node's next incarnation, as `kept` selects.
-    pub(in crate::sim) fn keep_disk(&mut self, node: usize, kept: SurvivingDisk) {
-        let (counted, told) = match kept {
+    pub(super) fn keep_disk(&mut self, node: usize, kept: SurvivingDisk) {
+        let (counted, text) = match kept {
             SurvivingDisk::All => return,
             SurvivingDisk::Older => ("disks older", "is reset to an older state"),
             SurvivingDisk::Nothing => ("disks wiped", "is empty"),
@@ -222,12 +221,12 @@ impl World {
         if self.nodes[node].storage.components().len() > 0 {
             self.nodes[node].storage.keep(kept);
             self.count(counted);
-            self.tell_of_disk(node, told.to_owned());
+            self.trace_disk_event(node, text.to_owned());
         }
     }
 
     /// Chooses the disk state for a randomly crashed node that restarts without a wiped disk.
-    pub(in crate::sim) fn draw_kept(&mut self, node: NodeIndex) -> SurvivingDisk {
+    pub(super) fn draw_kept(&mut self, node: NodeIndex) -> SurvivingDisk {
         if self.random.of(Source::Disk(node.0)).f64() < self.faults.disk.older {
             SurvivingDisk::Older
         } else {
@@ -236,7 +235,7 @@ impl World {
     }
 
     /// Injects `fault` into the disk of a random component, if the node is allowed to fail.
-    pub(in crate::sim) fn strike_disk(&mut self, node: NodeIndex, fault: DiskFault) {
+    pub(super) fn inject_disk_fault(&mut self, node: NodeIndex, fault: DiskFault) {
         let components: Vec<Kind> = self.nodes[node.0].storage.components().collect();
         if !components.is_empty() && self.may_fail(node) {
             let component = components[self.random.of(Source::Disk(node.0)).usize(0..components.len())];
@@ -245,11 +244,11 @@ impl World {
     }
 
     /// Makes the node's disk full for a while, if the node is allowed to fail.
-    pub(in crate::sim) fn fill_disk(&mut self, node: NodeIndex) {
+    pub(super) fn fill_disk(&mut self, node: NodeIndex) {
         if self.nodes[node.0].storage.full.is_multiple_of(2) && self.may_fail(node) {
             let storage = &mut self.nodes[node.0].storage;
             storage.full += 1;
-            let longest = self.faults.disk.full.map_or(Duration::ZERO, |spell| spell.lasting);
+            let longest = self.faults.disk.full.map_or(Duration::ZERO, |fault| fault.lasting);
             let lasting = longest.mul_f64(self.random.of(Source::Disk(node.0)).f64());
             let event = SimEvent::DiskRoom { node: node.0 as u16, full: storage.full };
             self.queue.plan(self.now + lasting, event);
@@ -257,21 +256,21 @@ impl World {
     }
 
     /// Ends the disk-full period with the number `full`, unless it has already ended.
-    pub(in crate::sim) fn disk_has_room(&mut self, node: usize, full: u32) {
+    pub(super) fn disk_has_room(&mut self, node: usize, full: u32) {
         let storage = &mut self.nodes[node].storage;
         if storage.full == full {
             storage.full += 1;
         }
     }
 
-    fn tell_of_disk(&mut self, node: usize, told: String) {
+    fn trace_disk_event(&mut self, node: usize, text: String) {
         let incarnation = self.nodes[node].incarnation();
-        self.trace.push(self.now, incarnation, SimTraceEvent::Disk(told.into()));
+        self.trace.push(self.now, incarnation, SimTraceEvent::Disk(text.into()));
     }
 }
 
 /// Returns the operation's name for transcripts.
-fn what_for(op: &DiskOp) -> &'static str {
+fn operation_name(op: &DiskOp) -> &'static str {
     match op {
         DiskOp::Append { .. } => "an append",
         DiskOp::WriteAt { .. } => "a write",

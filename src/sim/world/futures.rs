@@ -3,13 +3,13 @@
 //! Each poll takes a small random time. So the order of tasks differs from seed to seed, and time passes even for a
 //! task that repeats a failing call at once.
 
-use super::port::{Order, Port};
-use super::queue::{SimEvent, TaskEvent};
-use super::randomness::Source;
-use super::world::{NodeIndex, World};
+use super::{NodeIndex, World};
 use crate::base::error::CallError;
 use crate::base::time::Time;
 use crate::component::{AnswerSender, AnyCall, ReplyTo, SLACK};
+use crate::sim::port::{Order, Port};
+use crate::sim::queue::{SimEvent, TaskEvent};
+use crate::sim::randomness::Source;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -78,12 +78,12 @@ impl World {
     pub(super) fn take_orders(&mut self) {
         while self.tasks.orders().any() {
             for order in self.tasks.orders().take() {
-                self.carry_out(order);
+                self.execute_order(order);
             }
         }
     }
 
-    fn carry_out(&mut self, order: Order) {
+    fn execute_order(&mut self, order: Order) {
         match order {
             Order::Call { node, call, timeout, answer } => self.call_for_handle(node, call, timeout, answer),
             Order::Sleep { node, until, ended } => {

@@ -1,12 +1,28 @@
-//! The API through which a test controls a simulated world.
+//! [`World`]: its state, and the API with which a test adds nodes, runs the world, makes calls and reads the results.
+//!
+//! The child modules add the other methods:
+//!
+//! | file | content |
+//! |---|---|
+//! | `event_loop` | takes the next event, steps components and performs their effects |
+//! | `links`, `streams` | sessions and frames; byte streams |
+//! | `disks` | disk operations, and faults of disks |
+//! | `fault_injection` | crashes, pauses, partitions and clock faults, on request or at random |
+//! | `futures` | tasks, and the calls and sleeps of handles |
+
+mod disks;
+mod event_loop;
+mod fault_injection;
+mod futures;
+mod links;
+mod streams;
 
 use super::faults::FaultPlan;
 use super::network::SimNetwork;
-use super::node::{CellBody, SimNode};
+use super::node::{APP, CellBody, NodeIndex, SimNode};
 use super::queue::EventQueue;
 use super::randomness::{Randomness, Source};
 use super::recorder::EffectRecorder;
-use super::simulated_user::APP;
 use super::tasks::Tasks;
 use super::trace::{SimTrace, SimTraceEvent};
 use crate::base::codec::BatchBuilder;
@@ -28,10 +44,6 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node's index in its world.
-#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct NodeIndex(pub usize);
-
 /// Names a [call](crate::component::Call) that the test made, until its outcome is taken.
 pub struct CallTicket<Q> {
     node: NodeIndex,
@@ -40,7 +52,7 @@ pub struct CallTicket<Q> {
 }
 
 /// Decides whether a node's current incarnation counts as ready.
-pub(super) type ReadyCheck = Arc<dyn Fn(&mut World, NodeIndex) -> bool + Send + Sync>;
+type ReadyCheck = Arc<dyn Fn(&mut World, NodeIndex) -> bool + Send + Sync>;
 
 /// How often each event happened, by name. Used for `must_happen` goals.
 pub type EventCounts = BTreeMap<&'static str, u64>;
@@ -61,24 +73,24 @@ pub(super) fn with_messages<R>(run: impl FnOnce() -> R) -> R {
 /// A simulated cluster with its network and virtual clock: see
 /// [the module](super).
 pub struct World {
-    pub(super) now: Time,
-    pub(super) random: Randomness,
-    pub(super) queue: EventQueue,
-    pub(super) nodes: Vec<SimNode>,
+    now: Time,
+    random: Randomness,
+    queue: EventQueue,
+    nodes: Vec<SimNode>,
     by_id: BTreeMap<NodeId, usize>,
-    pub(super) network: SimNetwork,
-    pub(super) faults: FaultPlan,
+    network: SimNetwork,
+    faults: FaultPlan,
     /// The node of the faulty machine, until its file is damaged.
-    pub(super) awaits_damage: Option<NodeIndex>,
-    pub(super) faulty_machine: Option<NodeIndex>,
+    awaits_damage: Option<NodeIndex>,
+    faulty_machine: Option<NodeIndex>,
     /// Increases whenever a chaos phase starts or ends. Random faults are injected while this is odd.
-    pub(super) phase: u32,
-    pub(super) trace: SimTrace,
-    pub(super) recorder: EffectRecorder,
-    pub(super) counts: EventCounts,
-    pub(super) started: bool,
-    pub(super) ready_when: Option<ReadyCheck>,
-    pub(super) tasks: Tasks,
+    phase: u32,
+    trace: SimTrace,
+    recorder: EffectRecorder,
+    counts: EventCounts,
+    started: bool,
+    ready_when: Option<ReadyCheck>,
+    tasks: Tasks,
     next_token: u64,
 }
 
@@ -177,7 +189,7 @@ impl World {
     pub fn add_observer(&mut self, name: &str, stack: ComponentStack, sync_source: NodeIndex) -> NodeIndex {
         let at = self.add(name, stack, Some(sync_source.0));
         if self.started {
-            self.new_side(sync_source.0, at.0);
+            self.add_link(sync_source.0, at.0);
             self.start_incarnation(at.0, 0);
         }
         at
@@ -191,7 +203,7 @@ impl World {
         if self.started {
             for other in 0..at.0 {
                 if self.linkable(other, at.0) {
-                    self.new_side(other, at.0);
+                    self.add_link(other, at.0);
                 }
             }
             self.start_incarnation(at.0, 0);
@@ -214,7 +226,7 @@ impl World {
     pub fn change_sync_source(&mut self, observer: NodeIndex, sync_source: NodeIndex) {
         self.crash(observer);
         self.nodes[observer.0].sync_source = Some(sync_source.0);
-        self.new_side(sync_source.0, observer.0);
+        self.add_link(sync_source.0, observer.0);
         self.restart(observer, true);
     }
 
@@ -262,7 +274,7 @@ impl World {
     pub fn set_load(&mut self, node: NodeIndex, load: LoadSample) {
         self.nodes[node.0].load = Some(load);
         if self.started {
-            self.hand_load(node.0);
+            self.enqueue_load(node.0);
         }
     }
 
@@ -337,8 +349,8 @@ impl World {
     pub fn counts(&self) -> EventCounts {
         let mut counts = self.counts.clone();
         counts.insert("events", self.queue.planned());
-        for side in self.nodes.iter().flat_map(|node| node.sides.iter().flatten()) {
-            *counts.entry("retransmissions").or_insert(0) += side.link.counters().resent;
+        for half in self.nodes.iter().flat_map(|node| node.links.iter().flatten()) {
+            *counts.entry("retransmissions").or_insert(0) += half.link.counters().resent;
         }
         counts
     }
@@ -350,9 +362,9 @@ impl World {
 
     /// Bytes that wait in the links of a node.
     pub fn queued_bytes(&self, node: NodeIndex) -> usize {
-        let sides = self.nodes[node.0].sides.iter().flatten();
-        sides
-            .map(|side| crate::component::Lane::ALL.map(|lane| side.link.queued_bytes(lane)).iter().sum::<usize>())
+        let links = self.nodes[node.0].links.iter().flatten();
+        links
+            .map(|half| crate::component::Lane::ALL.map(|lane| half.link.queued_bytes(lane)).iter().sum::<usize>())
             .sum()
     }
 
@@ -416,7 +428,7 @@ impl World {
             Target::Node(_) => Content::Bytes(body).put_private(out),
         });
         if let Some(batch) = builder.take() {
-            self.hand(node.0, via, ErasedInput::Request { from, target, batch });
+            self.enqueue(node.0, via, ErasedInput::Request { from, target, batch });
         }
         true
     }
@@ -527,17 +539,22 @@ impl World {
         self.nodes.push(node);
         self.network.grow(self.nodes.len());
         for node in &mut self.nodes {
-            node.sides.resize_with(self.network.len(), || None);
+            node.links.resize_with(self.network.len(), || None);
         }
         NodeIndex(self.nodes.len() - 1)
     }
 
-    pub(super) fn index_of(&self, node: NodeId) -> Option<usize> {
+    /// Ends the world, and returns its trace.
+    pub(super) fn into_trace(self) -> SimTrace {
+        self.trace
+    }
+
+    fn index_of(&self, node: NodeId) -> Option<usize> {
         self.by_id.get(&node).copied()
     }
 
     /// Starts the nodes once. Then takes the orders of handles, so that they precede the test's next action.
-    pub(super) fn ensure_started(&mut self) {
+    fn ensure_started(&mut self) {
         if !self.started {
             self.started = true;
             for node in 0..self.nodes.len() {
@@ -547,19 +564,19 @@ impl World {
         self.take_orders();
     }
 
-    pub(super) fn app(&mut self, node: NodeIndex) -> Option<&mut super::simulated_user::SimulatedUser> {
+    fn app(&mut self, node: NodeIndex) -> Option<&mut super::node::SimulatedUser> {
         self.nodes[node.0].cells.iter_mut().find_map(|cell| match &mut cell.body {
             CellBody::App(app) => Some(app.as_mut()),
             CellBody::Component(_) => None,
         })
     }
 
-    pub(super) fn token(&mut self) -> Token {
+    fn token(&mut self) -> Token {
         self.next_token += 1;
         Token(self.next_token)
     }
 
-    pub(super) fn count(&mut self, what: &'static str) {
+    fn count(&mut self, what: &'static str) {
         *self.counts.entry(what).or_insert(0) += 1;
     }
 
@@ -582,7 +599,7 @@ impl World {
             let reply_to = ReplyTo { component: ReplyTo::USER, token: Token(0) };
             if component.step(item(reply_to), now, &mut recorder).is_ok() {
                 let name = component.manifest().name;
-                answers.extend(recorder.acts.into_iter().filter_map(|act| match act {
+                answers.extend(recorder.effects.into_iter().filter_map(|act| match act {
                     super::recorder::RecordedEffect::Reply(_, value) => Some((name, value)),
                     _ => None,
                 }));
