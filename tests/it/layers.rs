@@ -455,10 +455,9 @@ const UNTYPED: &[&str] = &[
     "base::event",
     "runtime::calls",
     "runtime::handle",
-    "runtime::active_incarnation",
     "runtime::outbox",
     "sim::node",
-    "sim::perform",
+    "sim::world::event_loop",
     "sim::recorder",
     "sim::world",
 ];
@@ -511,30 +510,6 @@ fn few_modules_know_the_data_of_old_releases() {
 /// Remove an entry when its cycle is fixed. Do not add entries.
 const CIRCLES: &[(&str, &[&str])] = &[
     ("component", &["call", "context", "effect", "input"]),
-    ("protocol::delivery", &["broadcast", "ended_origins", "join", "requests", "voter_changes", "voters"]),
-    ("protocol::election", &["bully", "component", "safe", "textbook"]),
-    (
-        "runtime",
-        &[
-            "active_incarnation",
-            "cell",
-            "handle",
-            "mailbox",
-            "network",
-            "node",
-            "outbox",
-            "panics",
-            "streams",
-            "streams::clients",
-            "streams::files",
-            "streams::peers",
-        ],
-    ),
-    ("sim", &["disk::faults", "faults"]),
-    ("sim", &["network", "node", "queue", "stream", "world"]),
-    ("runtime::transport", &["bound", "links"]),
-    ("runtime::transport", &["dial", "member_addresses", "reader", "state", "thread_group"]),
-    ("runtime::transport", &["peer", "writer"]),
 ];
 
 /// Modules with their imports, and the names that they re-export.
