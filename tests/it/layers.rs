@@ -508,9 +508,7 @@ fn few_modules_know_the_data_of_old_releases() {
 
 /// Remaining import cycles, each as a folder and its mutually dependent modules.
 /// Remove an entry when its cycle is fixed. Do not add entries.
-const CIRCLES: &[(&str, &[&str])] = &[
-    ("component", &["call", "context", "effect", "input"]),
-];
+const CIRCLES: &[(&str, &[&str])] = &[("component", &["call", "context", "effect", "input"])];
 
 /// Modules with their imports, and the names that they re-export.
 #[derive(Default)]

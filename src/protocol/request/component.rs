@@ -1,12 +1,9 @@
 //! The request component: sends requests, enforces their deadlines and dispatches incoming requests to handlers.
 
-mod serving;
-
-use super::awaited::{AwaitedPeers, Whereabouts};
-use super::pending::{PendingRequest, PendingRequests};
+use super::pending::{AwaitedPeers, Destination, PendingRequest, PendingRequests};
 use super::{
-    Addressee, Config, Message, OutgoingRequest, PatientRequest, Register, ReplyStatus, Request, RequestTarget,
-    lane_for,
+    Addressee, ComponentRoute, Config, HandlerReply, Message, OutgoingRequest, PatientRequest, Register, ReplyStatus,
+    Request, RequestHandler, RequestTarget, lane_for,
 };
 use crate::base::error::texts::NOT_CONNECTED;
 use crate::base::error::{CallError, Fault, texts};
@@ -18,6 +15,7 @@ use crate::component::{
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 /// The component's only timer, set to the earliest deadline. It stays set when a request is answered.
@@ -92,7 +90,7 @@ impl Requests {
         let deadline = reply.deadline();
         let timeout = deadline.since(cx.now());
         let id = self.asked.add(PendingRequest { to: incarnation, name, reply, timeout });
-        self.wake_by(deadline, cx);
+        self.set_deadline_timer(deadline, cx);
         if incarnation == cx.me() {
             self.serve(id, Request { from: incarnation, kind, version, params, body, timeout }, cx);
             return;
@@ -108,22 +106,22 @@ impl Requests {
     }
 
     /// Sends the request if its receiver is known, and keeps it if the receiver may still connect.
-    fn ask_patiently(&mut self, ask: PatientRequest, reply: Reply<PatientRequest>, cx: &mut Context<'_, Self>) {
+    fn ask_or_wait(&mut self, ask: PatientRequest, reply: Reply<PatientRequest>, cx: &mut Context<'_, Self>) {
         let why = match self.awaited.find(&ask.to, cx.members()) {
-            Whereabouts::At(node) => {
+            Destination::At(node) => {
                 let PatientRequest { name, version, params, body, .. } = ask;
                 let ask = OutgoingRequest { to: RequestTarget::Node(node), name, version, params, body };
                 return self.ask(ask, reply.cast(), cx);
             }
-            Whereabouts::Awaited if reply.deadline() > cx.now() => {
+            Destination::Awaited if reply.deadline() > cx.now() => {
                 let Config { asked_per_peer_max, unacknowledged_bytes_max, .. } = self.config;
                 if self.awaited.len() < asked_per_peer_max && self.awaited.bytes() < unacknowledged_bytes_max {
-                    self.wake_by(reply.deadline(), cx);
+                    self.set_deadline_timer(reply.deadline(), cx);
                     return self.awaited.add((ask, reply));
                 }
                 texts::busy(format_args!("{} requests wait for nodes that have not connected", self.awaited.len()))
             }
-            Whereabouts::Awaited | Whereabouts::Unknown => match ask.to {
+            Destination::Awaited | Destination::Unknown => match ask.to {
                 Addressee::Id(node) => format!("{node} {NOT_CONNECTED}"),
                 Addressee::Name(name) => {
                     let known: Vec<&str> = cx.members().iter().map(|peer| &*peer.name).collect();
@@ -138,7 +136,7 @@ impl Requests {
     /// Decides again about the requests that wait for a connection. They keep their order.
     fn ask_awaited(&mut self, cx: &mut Context<'_, Self>) {
         for (ask, reply) in self.awaited.take_all() {
-            self.ask_patiently(ask, reply, cx);
+            self.ask_or_wait(ask, reply, cx);
         }
     }
 
@@ -205,14 +203,14 @@ impl Requests {
     }
 
     /// Makes the timer fire at `deadline` at the latest.
-    fn wake_by(&mut self, deadline: Time, cx: &mut Context<'_, Self>) {
+    fn set_deadline_timer(&mut self, deadline: Time, cx: &mut Context<'_, Self>) {
         if self.armed.is_none_or(|armed| deadline < armed) {
             self.armed = Some(deadline);
             cx.set_timer(DeadlineTimer, deadline.since(cx.now()));
         }
     }
 
-    fn sweep(&mut self, cx: &mut Context<'_, Self>) {
+    fn expire_overdue(&mut self, cx: &mut Context<'_, Self>) {
         while let Some(pending) = self.asked.take_overdue(cx.now()) {
             self.counts.timed_out += 1;
             if let Some(linked) = self.linked(pending.to) {
@@ -221,7 +219,7 @@ impl Requests {
             pending.reply.send(Err(CallError::TimedOut(pending.timeout)), cx);
         }
         if let Some(deadline) = self.asked.next_deadline() {
-            self.wake_by(deadline, cx);
+            self.set_deadline_timer(deadline, cx);
         }
         self.ask_awaited(cx);
     }
@@ -252,6 +250,96 @@ impl Requests {
         }
         // Components see its open requests as abandoned. Replies that they still send are dropped.
     }
+
+    fn serve(&mut self, id: u64, request: Request, cx: &mut Context<'_, Self>) {
+        let from = request.from;
+        match self.config.responders.get(&request.kind) {
+            None => self.answer(from, id, ReplyStatus::NoHandler, &[], cx),
+            Some(RequestHandler::Inline(respond)) => {
+                // A panic in the handler must not affect other requests. Catching it is safe, because
+                // the handler has no access to this component's state.
+                let reply = catch_unwind(AssertUnwindSafe(|| respond(&request)));
+                let reply = reply.unwrap_or_else(|_| {
+                    self.counts.panicked += 1;
+                    log::error!(target: "nodewright::request", "the handler of {:?}, asked by {from}, panicked", request.kind);
+                    HandlerReply::Failed("the handler panicked".to_owned())
+                });
+                self.reply(from, id, reply, cx);
+            }
+            Some(RequestHandler::Component(route)) => {
+                let route = *route;
+                let per_peer = self.usage.get(&from).map_or(0, |linked| linked.serving);
+                if self.serving >= self.config.serving_max || per_peer >= self.config.serving_per_peer_max {
+                    self.answer(from, id, ReplyStatus::Busy, &[], cx);
+                    return;
+                }
+                let timeout = request.timeout.min(self.config.serve_within_max);
+                // The component must not keep the request longer than its call lasts.
+                let request = Request { timeout, ..request };
+                let waiter = self.usage.get(&from).map(|linked| linked.caller.waiter()).unwrap_or_default();
+                let call = (route.wrap)(request).addressed_to(route.component).awaited_by(waiter);
+                cx.call_any(call, cx.now() + timeout, move |reply| Signal::Answer(Served { asker: from, id, reply }));
+                self.serving += 1;
+                if let Some(linked) = self.linked(from) {
+                    linked.serving += 1;
+                }
+            }
+        }
+    }
+
+    /// Sends a component's reply to the requester.
+    fn served(&mut self, Served { asker, id, reply }: Served, cx: &mut Context<'_, Self>) {
+        self.serving -= 1;
+        if let Some(linked) = self.linked(asker) {
+            linked.serving -= 1;
+        }
+        let reply = match reply {
+            Ok(reply) => reply,
+            Err(CallError::Refused(why)) => HandlerReply::Refused(why),
+            Err(error @ (CallError::Stopping | CallError::NotReady | CallError::Overloaded(_))) => {
+                HandlerReply::Refused(error.to_string())
+            }
+            Err(unknown) => HandlerReply::Failed(unknown.to_string()),
+        };
+        self.reply(asker, id, reply, cx);
+    }
+
+    fn reply(&mut self, to: Incarnation, id: u64, reply: HandlerReply, cx: &mut Context<'_, Self>) {
+        match reply {
+            HandlerReply::Done(body) if body.len() > self.config.body_bytes_max => {
+                let why = format!("done, but its answer of {} bytes is too long to be carried", body.len());
+                self.answer(to, id, ReplyStatus::Failed(why), &[], cx);
+            }
+            HandlerReply::Done(body) => self.answer(to, id, ReplyStatus::Done, &body, cx),
+            HandlerReply::Refused(why) => self.answer(to, id, ReplyStatus::Refused(why), &[], cx),
+            HandlerReply::Failed(why) => self.answer(to, id, ReplyStatus::Failed(why), &[], cx),
+        }
+    }
+
+    fn answer(&mut self, to: Incarnation, id: u64, outcome: ReplyStatus, body: &[u8], cx: &mut Context<'_, Self>) {
+        match outcome {
+            ReplyStatus::Done | ReplyStatus::Failed(_) => self.counts.served += 1,
+            _ => self.counts.refused += 1,
+        }
+        if to == cx.me() {
+            self.complete(id, to, outcome, Bytes::copy_from_slice(body), cx);
+        } else if let Some(linked) = self.linked(to) {
+            let head = Message::Reply { id, outcome };
+            linked.unacknowledged += cx.send_with(To::Incarnation(to), lane_for(body.len()), &head, body);
+        } else {
+            self.counts.dropped += 1; // The requester's incarnation has ended.
+        }
+    }
+
+    fn register(&mut self, name: &str, route: ComponentRoute) -> Result<(), CallError> {
+        match self.config.responders.get(&Kind::of(name)) {
+            Some(RequestHandler::Component(other)) if other.component == route.component => {}
+            None => {}
+            Some(_) => return Err(CallError::Refused(format!("requests named '{name}' are answered already"))),
+        }
+        self.config.responders.insert(Kind::of(name), RequestHandler::Component(route));
+        Ok(())
+    }
 }
 
 impl Answers<OutgoingRequest> for Requests {
@@ -262,7 +350,7 @@ impl Answers<OutgoingRequest> for Requests {
 
 impl Answers<PatientRequest> for Requests {
     fn answer(&mut self, ask: PatientRequest, reply: Reply<PatientRequest>, cx: &mut Context<'_, Self>) {
-        self.ask_patiently(ask, reply, cx);
+        self.ask_or_wait(ask, reply, cx);
     }
 }
 
@@ -322,7 +410,7 @@ impl NetComponent for Requests {
             Input::Signal(Signal::Answer(served)) => self.served(served, cx),
             Input::Signal(Signal::Timer(DeadlineTimer)) => {
                 self.armed = None;
-                self.sweep(cx);
+                self.expire_overdue(cx);
             }
             Input::Credit { incarnation, bytes } => {
                 if let Some(linked) = self.linked(incarnation) {

@@ -15,7 +15,6 @@
 //! semantics: Birrell and Nelson, *Implementing Remote Procedure Calls*, TOCS
 //! 2(1), 1984, without its retries.
 
-mod awaited;
 mod component;
 mod config;
 mod message;
