@@ -1,15 +1,16 @@
-//! The component: passes this node's proposals and reads to the log, and keeps the checks of its machines going.
+//! The component: passes this node's proposals and reads to the log.
+//!
+//! It also polls the local replica's machines, and proposes the checks and reports with which the replicas compare
+//! their states.
 
-use super::calls::{Committed, Propose, Read, ReadCluster, ReadTime};
 use super::digest::Digest;
-use super::echo::Echo;
-use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_tail};
+use super::entry::{Action, Echo, Entry, FIRST_LEVEL, Outcome, encoded, with_tail};
 use super::host::MachineHost;
 use super::instance::{Instance, MachineTypes};
-use super::machine::StateMachine;
+use super::machine::{Applied, StateMachine};
 use super::slot::{Slot, Stop, applied};
 use super::{CHANNEL, NAME};
-use crate::base::encoding::from_described;
+use crate::base::encoding::{from_described, to_whole};
 use crate::base::error::{CallError, ErrorKind, Fault, texts};
 use crate::base::event::{Event, EventType};
 use crate::base::id::{Kind, NodeId};
@@ -19,27 +20,109 @@ use crate::component::{
     RunMode, with_type,
 };
 use crate::protocol::membership::VoterSet;
-use crate::protocol::replicated_log::{self as log, Consistency, RequestKey, Visit};
+use crate::protocol::replicated_log::{self as log, Consistency, FencingToken, IdempotencyKey, RequestKey, Visit};
 use bytes::Bytes;
+use std::any::type_name_of_val;
 use std::collections::BTreeMap;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between two looks at the machines.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// In a crowd, a member without a vote gives the voters this time to begin a check, and for their reports.
+/// Time between two polls of the machines.
+const POLL_EVERY: Duration = Duration::from_millis(200);
+/// In a large cluster, a learner leaves the voters this time to begin a check, and to report, before it does so itself.
 const VOTERS_FIRST: Duration = Duration::from_millis(400);
 const PROVE_EVERY: Duration = Duration::from_secs(1);
 const CALL_TIME: Duration = Duration::from_secs(5);
-/// A check blocks the log while it encodes the state. So checks are a second apart, plus a second for so many bytes.
+/// A check blocks the log while it encodes the state. So checks are a second apart, plus a second for this many bytes.
 const BYTES_PER_SECOND: u64 = 256 << 10;
-/// A check comes earlier after so many bytes of commands, or the size of the state if that is more.
+/// A check comes earlier after this many bytes of commands, or the size of the state if that is more.
 const UNCHECKED_BYTES: u64 = 8 << 20;
 /// Maximum size of a first state that the log stores.
 const INITIAL_BYTES_MAX: u64 = 64 << 10;
 const WARN_EVERY: Duration = Duration::from_secs(600);
 const UNDECIDED: &str = "its replicas have different states, and their types seem to differ too. Finish the \
     deployment. If all nodes run the same program, `apply` is not deterministic";
+
+/// A [call](crate::component::Call) that applies a command to the machine `M`. The answer is a [`Committed`].
+#[non_exhaustive]
+pub struct Propose<M> {
+    /// The encoded command and the hashes of its content, or why it cannot be stored.
+    pub(super) command: Result<(Vec<u8>, u64, Echo), String>,
+    pub(super) key: Option<IdempotencyKey>,
+    fence: Option<FencingToken>,
+    machine: PhantomData<fn(M)>,
+}
+
+impl<M: StateMachine> Propose<M> {
+    /// Encodes `command`. The call is refused if the command would not arrive equal.
+    pub fn new(command: &M::Command) -> Self {
+        // Once it is committed, a command that cannot be decoded would stop the machine.
+        let command = to_whole(command).and_then(|bytes| Ok((bytes, Digest::of(command)?.content, Echo::of(command)?)));
+        Propose { command, key: None, fence: None, machine: PhantomData }
+    }
+
+    /// Applies the command once, even if the call is repeated with this key on any node, for at least 10 minutes.
+    #[must_use]
+    pub fn key(self, key: IdempotencyKey) -> Self {
+        Propose { key: Some(key), ..self }
+    }
+
+    /// Applies the command only if the lock of `token` is still held at the command's index.
+    #[must_use]
+    pub fn fenced(self, token: &FencingToken) -> Self {
+        Propose { fence: Some(token.clone()), ..self }
+    }
+}
+
+/// A command that a majority has synced, and that this node has applied.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Committed<T> {
+    /// The command's index and time. For a repeated key, those of the first call.
+    pub at: Applied,
+    /// The result of [`StateMachine::apply`].
+    pub output: T,
+}
+
+/// A [call](crate::component::Call) that passes the state of `M` to a closure. The answer is the closure's result.
+#[non_exhaustive]
+pub struct Read<M, R> {
+    consistency: Consistency,
+    pub(super) read: Reader<M, R>,
+    /// The type name of the closure, which includes the path of the enclosing function. It appears in the warning about
+    /// a slow read.
+    pub(super) closure: &'static str,
+}
+
+type Reader<M, R> = Box<dyn FnOnce(&M, u8) -> R + Send>;
+
+impl<M: StateMachine, R> Read<M, R> {
+    /// `read` runs on the thread of the log, so it must be short and must not wait. A warning names one that takes 100 ms.
+    pub fn new(consistency: Consistency, read: impl FnOnce(&M) -> R + Send + 'static) -> Self {
+        Read { consistency, closure: type_name_of_val(&read), read: Box::new(|state, _| read(state)) }
+    }
+
+    /// As [`Read::new`]. `read` also gets the cluster level; no later command has a lower [`Applied::level`].
+    pub fn with_level(consistency: Consistency, read: impl FnOnce(&M, u8) -> R + Send + 'static) -> Self {
+        Read { consistency, closure: type_name_of_val(&read), read: Box::new(read) }
+    }
+}
+
+/// A [call](crate::component::Call) that returns the cluster's time since 1970, without a write.
+///
+/// A command would get this [`Applied::time`] now, unless its machine is ahead. The answer can go back when clocks are
+/// corrected. After a start or a pause, the call is refused if no leader is in reach by its deadline.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ReadTime {}
+
+/// A [call](crate::component::Call) that returns the id of this node's cluster; 0 while it has none.
+///
+/// A recovery or restore gives a new id. So it can bind data outside the cluster to one history of the log.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ReadCluster {}
 
 /// A state machine refuses proposals and reads on this node. The event is retained, and logged as an error.
 ///
@@ -86,8 +169,8 @@ struct Watched {
     stop: Option<Stop>,
     /// The index of the last check, and when it was first seen.
     check: (u64, Time),
-    /// A check that had found a difference before this incarnation began. This program may be the corrected one.
-    /// Also the last check before a migration, whose result nobody has compared.
+    /// A check to repeat: it found a difference before this incarnation began, and this program may be the corrected
+    /// one. Also the last check before a migration, because nobody has compared the migrated states.
     to_repeat: Option<u64>,
     /// Since when the next check is due.
     due_since: Option<Time>,
@@ -95,14 +178,14 @@ struct Watched {
     is_full: bool,
     /// When the log last got the warning [`UNDECIDED`].
     warned: Option<Time>,
-    /// The last proof, and its time.
+    /// The last health check that was published, and its time.
     proven: Option<(Proof, Time)>,
     /// The first state for the next command. Empty once the machine is known to exist.
     initial: Option<Vec<u8>>,
 }
 
-/// A look at one machine.
-struct Look {
+/// The status of one machine, as a poll copies it from the replicated state.
+struct PolledMachine {
     name: &'static str,
     stop: Option<Stop>,
     check: u64,
@@ -118,14 +201,14 @@ struct Look {
     unchecked_bytes: u64,
     state_bytes: u64,
     unreported: Option<(Digest, u64)>,
-    /// Whether other reports have already said all that this node has to report.
-    is_said: bool,
+    /// Whether the check is confirmed with this node's digest, so that its report would add nothing.
+    is_redundant: bool,
 }
 
-impl Look {
+impl PolledMachine {
     fn at(name: &'static str, slot: &Slot, me: NodeId) -> Self {
         let (checks, unreported) = (slot.checks(), slot.unreported(me));
-        Look {
+        PolledMachine {
             name,
             stop: slot.state().err(),
             check: checks.last(),
@@ -138,7 +221,7 @@ impl Look {
             is_full: checks.is_full(),
             unchecked_bytes: checks.unchecked_bytes(),
             state_bytes: checks.state_bytes(),
-            is_said: unreported.as_ref().is_some_and(|(digest, _)| checks.confirms(digest)),
+            is_redundant: unreported.as_ref().is_some_and(|(digest, _)| checks.confirms(digest)),
             unreported,
         }
     }
@@ -163,10 +246,10 @@ enum Step {
 }
 
 #[derive(Clone, PartialEq)]
-struct LookTimer;
+struct PollTimer;
 
-impl From<LookTimer> for Signal {
-    fn from(_: LookTimer) -> Self {
+impl From<PollTimer> for Signal {
+    fn from(_: PollTimer) -> Self {
         Signal(Step::Timer)
     }
 }
@@ -182,40 +265,41 @@ impl OwnMachines {
         OwnMachines { types, majority: 0, crowd: Crowd::default(), has_caught_up: false, watched: BTreeMap::new() }
     }
 
-    fn look(&self, cx: Cx<'_, '_>) {
+    fn poll(&self, cx: Cx<'_, '_>) {
         let (me, level) =
             (cx.me().node, if self.has_caught_up { Consistency::Stale } else { Consistency::Linearizable });
         let (visit, result) = Visit::new(CHANNEL, level, move |host: &MachineHost| {
-            host.slots().map(|(name, slot)| Look::at(name, slot, me)).collect::<Vec<_>>()
+            host.slots().map(|(name, slot)| PolledMachine::at(name, slot, me)).collect::<Vec<_>>()
         });
         cx.call(visit, cx.now() + CALL_TIME, move |answer| {
             then(move |this, cx| {
-                if let Ok(looks) = result.take(answer) {
-                    looks.into_iter().for_each(|look| this.looked(look, cx));
+                if let Ok(machines) = result.take(answer) {
+                    machines.into_iter().for_each(|polled| this.handle_poll(polled, cx));
                     this.has_caught_up = true;
-                    this.prove(cx);
+                    this.publish_health(cx);
                 }
-                cx.set_timer(LookTimer, LOOK_EVERY);
+                cx.set_timer(PollTimer, POLL_EVERY);
             })
         });
     }
 
-    fn looked(&mut self, mut look: Look, cx: Cx<'_, '_>) {
-        let (name, check) = (look.name, look.check);
+    fn handle_poll(&mut self, mut polled: PolledMachine, cx: Cx<'_, '_>) {
+        let (name, check) = (polled.name, polled.check);
         let watched = self.watched.entry(name).or_default();
         if watched.check.0 != check {
             watched.check = (check, cx.now());
         }
         watched.initial = Some(Vec::new());
-        if !self.has_caught_up && (look.has_diverged || look.disagrees || look.is_migrated) {
+        if !self.has_caught_up && (polled.has_diverged || polled.disagrees || polled.is_migrated) {
             watched.to_repeat = Some(check);
         }
-        if let Some(stop) = look.stop.as_mut().filter(|stop| stop.index == check && !look.sides.is_empty()) {
-            stop.why += &describe(&look.sides, cx);
+        if let Some(stop) = polled.stop.as_mut().filter(|stop| stop.index == check && !polled.sides.is_empty()) {
+            stop.why += &describe(&polled.sides, cx);
         }
-        // An earlier program has differed. Whether this one does too is not known yet.
+        // The difference was found before this start. Whether this program differs too is unknown until the check is
+        // repeated.
         let is_inherited = |stop: &Stop| stop.is_difference() && watched.to_repeat >= Some(stop.index);
-        match (&look.stop, &watched.stop) {
+        match (&polled.stop, &watched.stop) {
             (Some(stop), None) if is_inherited(stop) => {
                 ::log::warn!(target: "nodewright::machine", "the state machine '{name}' had stopped: comparing again");
             }
@@ -227,20 +311,21 @@ impl OwnMachines {
             (None, Some(_)) => ::log::info!(target: "nodewright::machine", "the state machine '{name}' runs again"),
             _ => {}
         }
-        if look.is_undecided && watched.warned.is_none_or(|at| cx.now().since(at) >= WARN_EVERY) {
+        if polled.is_undecided && watched.warned.is_none_or(|at| cx.now().since(at) >= WARN_EVERY) {
             watched.warned = Some(cx.now());
             ::log::warn!(target: "nodewright::machine", "the state machine '{name}' goes on, but {UNDECIDED}");
         }
-        watched.stop.clone_from(&look.stop);
-        watched.is_full = look.is_full;
-        // Each entry goes to all members, so the checks and reports of a whole crowd would grow with its square.
+        watched.stop.clone_from(&polled.stop);
+        watched.is_full = polled.is_full;
+        // Learners of a large cluster mostly stay silent. Each entry goes to all members, so the traffic of checks and
+        // reports would grow with the square of their number.
         let is_bystander = self.crowd.is_bystander(cx.me().node);
-        let is_due = look.is_check_due(cx.now().since(watched.check.1));
+        let is_due = polled.is_check_due(cx.now().since(watched.check.1));
         watched.due_since = is_due.then(|| watched.due_since.unwrap_or(cx.now()));
         let begins = watched.due_since.is_some_and(|since| !is_bystander || cx.now().since(since) >= VOTERS_FIRST);
         let is_early = cx.now().since(watched.check.1) < VOTERS_FIRST;
-        let stays_silent = is_bystander && !look.disagrees && (look.is_said || is_early);
-        let report = look.unreported.take().filter(|_| !stays_silent);
+        let stays_silent = is_bystander && !polled.disagrees && (polled.is_redundant || is_early);
+        let report = polled.unreported.take().filter(|_| !stays_silent);
         let layout = report.as_ref().map(|(digest, _)| digest.layout.clone()).unwrap_or_default();
         let action = match report {
             _ if watched.is_proposing || self.majority == 0 => return,
@@ -253,14 +338,14 @@ impl OwnMachines {
         watched.is_proposing = true;
         let command = with_tail(&Entry { name, action }, layout.bytes());
         let propose = log::Propose { channel: CHANNEL, command, key: None };
-        // The next look shows whether the entry has arrived.
+        // Ignore the outcome: the next poll shows whether the entry has arrived.
         cx.call(propose, cx.now() + CALL_TIME, move |_| {
             then(move |this, _| this.watched.entry(name).or_default().is_proposing = false)
         });
     }
 
-    /// Tells the overview what the last look has found.
-    fn prove(&mut self, cx: Cx<'_, '_>) {
+    /// Publishes the health of each machine for the overview.
+    fn publish_health(&mut self, cx: Cx<'_, '_>) {
         for name in self.types.keys() {
             let (watched, service) = (self.watched.entry(name).or_default(), format!("state machine '{name}'"));
             let proof = match &watched.stop {
@@ -294,7 +379,8 @@ impl OwnMachines {
         self.requires::<M>()?;
         let (body, content, echo) =
             call.command.map_err(|why| CallError::Refused(texts::unencodable_command(M::NAME, why)))?;
-        // A repeated call has another time, and its hash maps have another order.
+        // Identify the request by its content hash, not by its bytes: a retry has another time, and its hash maps have
+        // another order.
         let key = call.key.map(|key| RequestKey::new(key, &encoded(&(M::NAME, content))));
         let first_state =
             || self.types.get(M::NAME).map(|kind| kind.initial_bytes(INITIAL_BYTES_MAX)).unwrap_or_default();
@@ -337,7 +423,8 @@ fn commit<M: StateMachine>(propose: log::ProposeDated, echo: Echo, reply: Reply<
     });
 }
 
-/// After a deployment has changed the command's type, a repeated call looks like another one. So the outcome is unknown.
+/// Returns the error for a reused idempotency key. After a deployment has changed the command's type, a retry looks
+/// like another request, so the outcome is unknown.
 fn reused_key() -> CallError {
     CallError::Failed(texts::MACHINE_KEY_REUSED.into())
 }
@@ -382,7 +469,8 @@ impl<M: StateMachine> Answers<Propose<M>> for OwnMachines {
         };
         let refusal = CallError::Refused(stopped(M::NAME, stop));
         let Some(key) = key else { return reply.send(Err(refusal), cx) };
-        // The first attempt may be among the kept commands. "Not done" would be wrong then.
+        // The machine has stopped, but an earlier attempt with this key may be in its journal. "Not done" would then be
+        // wrong, so look the key up.
         cx.call(log::ReadOutcome { key }, reply.deadline(), move |found| {
             then(move |_, cx| match found {
                 // Only a proposal shows whether the key was used for this command. It is not applied again.
@@ -475,10 +563,10 @@ impl NetComponent for OwnMachines {
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
             Input::Started(_) => {
-                self.prove(cx);
-                self.look(cx);
+                self.publish_health(cx);
+                self.poll(cx);
             }
-            Input::Signal(Signal(Step::Timer)) => self.look(cx),
+            Input::Signal(Signal(Step::Timer)) => self.poll(cx),
             Input::Signal(Signal(Step::Run(run))) => run(self, cx),
             Input::Event(event) => {
                 if let Some(voters) = event.get::<VoterSet>() {

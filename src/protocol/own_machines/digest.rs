@@ -8,14 +8,14 @@ use serde::ser::{self, Serialize};
 use std::collections::BTreeSet;
 use std::fmt::Error;
 
-/// See the module.
+/// The hashes by which replicas compare one state.
 #[derive(serde::Serialize, Deserialize, Clone, Debug)]
 pub(super) struct Digest {
     /// Hash of the names of all fields that occur in the value.
     shape: u64,
     /// Hash of the content. Fields that are none, zero or empty do not count.
     pub(super) content: u64,
-    /// Follows the entry of a report, and counts from level 3 on.
+    /// The types of the fields. It is appended to the entry of a report, and compared from level 3 on.
     #[serde(skip)]
     pub(super) layout: Layout,
 }

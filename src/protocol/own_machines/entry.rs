@@ -1,6 +1,7 @@
 //! The commands of the host, as the log stores them, and their replies.
 
 use super::digest::Digest;
+use crate::base::encoding::{fingerprint, outline};
 use crate::base::id::NodeId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -50,13 +51,40 @@ pub(super) fn encoded(value: &impl Serialize) -> Bytes {
     with_tail(value, &[])
 }
 
-/// Encodes an entry or a reply, and appends the [echo](super::echo) of a command or the layout of a report.
+/// Encodes an entry or a reply, and appends the [`Echo`] of a command or the layout of a report.
 pub(super) fn with_tail(value: &impl Serialize, tail: &[u8]) -> Bytes {
     // Encoding plain values into memory cannot fail.
     let mut bytes = postcard::to_vec(value).unwrap_or_default();
     bytes.reserve_exact(tail.len());
     bytes.extend_from_slice(tail);
     bytes.into()
+}
+
+pub(super) const ECHO_BYTES: usize = 8;
+
+/// An exact hash of a command, which tells a retry from another command with the same idempotency key and the same
+/// digest. It has four bytes each of the command's outline and fingerprint.
+///
+/// The log compares digests, which treat 0, `null`, `false` and `""` as equal. That must stay, because a retry may come
+/// from another version. So this hash is appended to the entry, where replicas of level 2 ignore it. From level 3 on,
+/// the reply echoes it, and the proposer compares it with its own.
+#[derive(Copy, Clone)]
+pub(super) struct Echo([[u8; 4]; 2]);
+
+impl Echo {
+    pub(super) fn of(command: &impl Serialize) -> Result<Self, String> {
+        let hashes = [outline(command)?, fingerprint(command).map_err(|why| why.to_string())?];
+        Ok(Echo(hashes.map(|hash| (hash as u32).to_le_bytes())))
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        self.0.as_flattened()
+    }
+
+    /// Returns whether `echoed` stands for another value. A type that has gained a field proves nothing.
+    pub(super) fn contradicts(self, echoed: &[u8]) -> bool {
+        echoed.starts_with(&self.0[0]) && echoed != self.bytes()
+    }
 }
 
 #[cfg(test)]

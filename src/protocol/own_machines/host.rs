@@ -1,7 +1,6 @@
 //! The log's state machine that holds all users' machines.
 
-use super::echo::ECHO_BYTES;
-use super::entry::{Action, Entry, FIRST_LEVEL, Outcome, encoded, with_tail};
+use super::entry::{Action, ECHO_BYTES, Entry, FIRST_LEVEL, Outcome, encoded, with_tail};
 use super::instance::{Encoded, Instance, MachineTypes, guarded};
 use super::slot::{Slot, Stored};
 use crate::base::codec::put_head;
@@ -155,7 +154,8 @@ impl log::StateMachine for MachineHost {
                 Outcome::done(level, time_ms, output)
             }
             Outcome::Kept(_) => Outcome::Kept("had stopped".into()),
-            // Short replies must never fill the memory for keys: a stopped replica has others, and would disagree.
+            // Drop the echo. Short replies must never fill the memory for idempotency keys: a stopped replica stores
+            // other replies, and would reach that limit at another entry.
             _ if reply.len() > SHORT_REPLY_BYTES => return Bytes::copy_from_slice(&reply[..length]),
             _ => return reply.clone(),
         };

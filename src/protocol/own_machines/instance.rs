@@ -2,13 +2,16 @@
 
 use super::digest::Digest;
 use super::entry::FIRST_LEVEL;
-use super::fields::from_level_2;
-use super::machine::{Applied, StateMachine};
-use super::versions::{Versions, read_version, write_version};
-use crate::base::encoding::{Encoding, Layout, ValueHash, from_whole, to_described};
+use super::machine::{Applied, StateMachine, Versions, read_version, write_version};
+use crate::base::encoding::{
+    Encoding, Layout, ValueHash, encode_again, from_described, from_unsealed, from_whole, to_described,
+};
 use crate::component::{Typed, panic_text};
 use crate::protocol::replicated_log::LEVEL_MAX;
 use bytes::{Buf, Bytes};
+use ciborium::Value;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -82,7 +85,7 @@ impl MachineType {
             state.digest()
         })?;
         writer.cut();
-        // The digest takes all empty values for one, so that it survives new fields.
+        // The digest treats all empty values as equal, so that it survives new fields. So compare an exact hash too.
         let hash =
             |state: &dyn Instance| guarded("snapshot", || (level > FIRST_LEVEL).then(|| state.hash()).transpose());
         let own = hash(state)?;
@@ -189,5 +192,63 @@ impl Read for PieceReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.0.pop_front_if(|piece| piece.is_empty()).is_some() {}
         self.0.front_mut().map_or(Ok(0), |piece| piece.reader().read(into))
+    }
+}
+
+/// Decodes a command of cluster level 2, unless it has a non-empty field that `T` does not read. Replicas have applied
+/// what this function accepts, so it must never get stricter.
+fn from_level_2<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    let value: T = from_described(bytes)?;
+    let again = encode_again(&value, bytes)?;
+    // Skip the costly comparison if nothing was dropped. A hash map changes the order of the bytes, but not their sum.
+    let sum = |bytes: &[u8]| (bytes.len(), bytes.iter().map(|byte| u64::from(*byte)).sum::<u64>());
+    if sum(&again) != sum(bytes) && dropped(&from_described(bytes)?, &from_described(&again)?).is_some() {
+        // The field may have an alias.
+        return from_unsealed(bytes);
+    }
+    Ok(value)
+}
+
+/// Returns the name of a field with content that `sent` has and `kept` lacks.
+fn dropped(sent: &Value, kept: &Value) -> Option<String> {
+    let (mut sent_names, mut kept_names) = (Names::new(), Names::new());
+    collect(sent, false, &mut sent_names);
+    collect(kept, true, &mut kept_names);
+    sent_names
+        .into_iter()
+        .find(|(name, count)| kept_names.get(name).is_none_or(|kept| kept < count))
+        .map(|it| it.0.into())
+}
+
+/// How often each text is a key. Counting needs no pairing of the elements of unordered collections.
+type Names<'a> = std::collections::BTreeMap<&'a str, u64>;
+
+fn collect<'a>(value: &'a Value, with_empty: bool, names: &mut Names<'a>) {
+    match value {
+        Value::Array(items) => items.iter().for_each(|item| collect(item, with_empty, names)),
+        Value::Tag(_, inner) => collect(inner, with_empty, names),
+        Value::Map(entries) => {
+            for (key, value) in entries {
+                if let Some(name) = key.as_text().filter(|_| with_empty || !is_empty(value)) {
+                    *names.entry(name).or_default() += 1;
+                }
+                collect(key, with_empty, names);
+                collect(value, with_empty, names);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::Integer(number) => i128::from(*number) == 0,
+        Value::Float(number) => *number == 0.0,
+        Value::Text(text) => text.is_empty(),
+        Value::Bytes(bytes) => bytes.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Map(entries) => entries.is_empty(),
+        _ => false,
     }
 }

@@ -16,35 +16,28 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `machine` `versions` | the users' trait; migrations of its state |
-//! | `instance` `digest` `fields` | runs a user's code; compares states; decodes the commands of level 2 |
-//! | `entry` `echo` `checks` | the commands in the log; when two are the same; the state that they determine |
-//! | `slot` `host` | base, journal and live state of one machine; all machines |
-//! | `calls` `component` | proposals and reads of this node; proposes checks and reports |
+//! | `machine` | the users' trait; migrations of its state |
+//! | `component` | proposals and reads of this node; proposes checks and reports |
+//! | `entry` | the commands in the log, and their replies |
+//! | `host` `slot` | all machines; the base, journal, live state and checks of one machine |
+//! | `instance` `digest` | runs a user's code; hashes states for their comparison |
 
-mod calls;
-mod checks;
 mod component;
 mod digest;
-mod echo;
 mod entry;
-mod fields;
 mod host;
 mod instance;
 mod machine;
 mod slot;
 #[cfg(test)]
 mod tests;
-mod versions;
 
-pub use calls::{Committed, Propose, Read, ReadCluster, ReadTime};
-pub use component::{MachineStopped, OwnMachines};
+pub use component::{Committed, MachineStopped, OwnMachines, Propose, Read, ReadCluster, ReadTime};
 pub(crate) use digest::content_hash;
 pub use host::MachineHost;
 pub(crate) use instance::guarded;
 pub use instance::{MachineType, MachineTypes};
-pub use machine::{Applied, StateMachine};
-pub use versions::Versions;
+pub use machine::{Applied, StateMachine, Versions};
 
 use crate::base::id::Kind;
 

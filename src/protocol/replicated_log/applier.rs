@@ -5,25 +5,24 @@ use super::callers::Callers;
 use super::config::Config;
 use super::engine::Engine;
 use super::entry::EntryHeader;
-use super::event::EntriesSkipped;
+use super::event::{EntriesSkipped, LogMembers};
 use super::fence;
-use super::member_events::MemberEvents;
 use super::message::ProposalReply;
 use super::signal::{Halt, Host, Signal};
 use super::state::{ApplyOutcome, ReplicatedState, decode_change, read_change};
 use super::state_machine::{LogId, Preparation};
 use super::wire::{EntryKind, WireEntry};
 use crate::base::error::{CallError, Fault};
-use crate::base::id::{Kind, MessageId};
-use crate::component::{Context, DeliveredBatch, Timestamps, Token};
+use crate::base::id::{Kind, MessageId, NodeId};
+use crate::component::{Context, Crowd, DeliveredBatch, Timestamps, Token};
 use crate::protocol::delivery::{Delivery, Gap, GapReason};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// Applying so many bytes of entries takes much longer than sending a message.
+/// Applying this many bytes of entries takes much longer than sending a message.
 const SLOW_BYTES: u64 = 64 << 10;
 
-/// How far the [preparation](super::StateMachine::preparation) of the next committed entry is.
+/// The progress of the [preparation](super::StateMachine::preparation) of the next committed entry.
 #[derive(Clone, Copy, PartialEq)]
 enum NextEntry {
     Unprepared,
@@ -31,7 +30,7 @@ enum NextEntry {
     Prepared,
 }
 
-/// The only machine that changes the replicated state.
+/// Owns the replicated state, and the queue of committed entries that are not applied yet.
 pub(super) struct Applier {
     config: Config,
     /// `None` until the replica is a member of a group.
@@ -61,7 +60,8 @@ impl Applier {
         self.state.as_ref()
     }
 
-    /// Continues from the state of a snapshot, which includes all waiting entries. Reports what is skipped.
+    /// Replaces the state with that of a snapshot, which includes all queued entries. Publishes which entries and
+    /// broadcasts this replica skips.
     pub(super) fn replace(&mut self, state: ReplicatedState, cx: &mut Context<'_, impl Host>) {
         let (applied, broadcasts) = self.state.as_ref().map_or((0, 0), |old| (old.applied, old.broadcasts_hash()));
         if state.applied > 1 {
@@ -99,7 +99,8 @@ impl Applier {
         self.unhandled.memory() / 4 >= self.config.unhandled_bytes_max
     }
 
-    /// Returns whether so many entries wait, for these consumers or for the next turn, that the replica must take no more.
+    /// Returns whether the queue of committed entries is so long that the replica must accept no more entries. It grows
+    /// while consumers of broadcasts are slow, or while applying is paused between two time slices.
     pub(super) fn is_full(&self) -> bool {
         self.committed_bytes / 2 >= self.config.unhandled_bytes_max
     }
@@ -125,7 +126,7 @@ impl Applier {
         };
         let removes = match read_change(entry) {
             Some(change) => change.steps() == [(replica, None)],
-            // An empty change ends a joint one.
+            // An empty change leaves the joint configuration, which drops the outgoing voters.
             None => !conf.voters.contains(&replica) && !conf.learners_next.contains(&replica),
         };
         removes && conf.votes(replica) && self.committed.iter().filter(is_change).count() == 1
@@ -187,7 +188,8 @@ impl Applier {
             EntryKind::Change => {
                 let change = decode_change(entry, state).map_err(Halt::Disabled)?;
                 state.change(entry.index, change.as_ref(), engine.apply_change(change.as_ref())?);
-                // Subscribers must see every set, also if the next entry changes the voters again.
+                // Publish now and not at the end of the flush: subscribers must see every voter set, even if the next
+                // entry changes it again.
                 self.events.publish(state, cx);
             }
         }
@@ -246,7 +248,7 @@ impl Applier {
     }
 }
 
-/// Recounts at each crash, and at the end of a world.
+/// Checks the invariants of the state at each simulated crash, and at the end of a simulation.
 #[cfg(feature = "lab")]
 impl Drop for Applier {
     fn drop(&mut self) {
@@ -256,4 +258,53 @@ impl Drop for Applier {
 
 fn memory(entry: &WireEntry) -> u64 {
     entry.payload.len() as u64 + OVERHEAD_BYTES
+}
+
+/// Publishes the voters and the members of the group after each change. The fields hold what was published last.
+#[derive(Default)]
+pub(super) struct MemberEvents {
+    voters: u64,
+    listed: u64,
+    nodes: Vec<NodeId>,
+    crowd: Crowd,
+    joined_at: Option<u64>,
+    /// The index of the last committed change that the directory had at the start.
+    last_change: u64,
+}
+
+impl MemberEvents {
+    /// Records that this replica has joined its group with the state at `index`.
+    pub(super) fn joined(&mut self, index: u64) {
+        self.joined_at = Some(index);
+    }
+
+    /// Suppresses the member sets for broadcasts until the replay at the start has reached `index`. An old set may list
+    /// this node as the only voter, and the broadcast components would then form a group of their own.
+    pub(super) fn replay_until(&mut self, index: u64) {
+        self.last_change = index;
+    }
+
+    /// Publishes the sets that have changed.
+    pub(super) fn publish(&mut self, state: &ReplicatedState, cx: &mut Context<'_, impl Host>) {
+        let voters = std::mem::replace(&mut self.voters, state.seats.version);
+        if voters < state.seats.version {
+            cx.publish(state.seats.list());
+        }
+        if state.applied >= self.last_change
+            && std::mem::replace(&mut self.listed, state.listed_version()) < state.listed_version()
+        {
+            cx.publish(state.listed());
+        }
+        if !self.nodes.iter().eq(state.members.values()) {
+            self.nodes = state.members.values().copied().collect();
+            cx.publish(LogMembers { nodes: self.nodes.iter().copied().collect(), joined_at: self.joined_at });
+        } else if voters == state.seats.version {
+            return;
+        }
+        let crowd = Crowd::of(self.nodes.len(), state.seats.list().seats.iter().map(|seat| seat.node));
+        if crowd != self.crowd {
+            self.crowd = crowd.clone();
+            cx.publish(crowd);
+        }
+    }
 }

@@ -2,11 +2,11 @@
 //!
 //! The limits are multiples of [`Config::unhandled_bytes_max`](super::Config):
 //!
-//! 1. At one times that limit, the replica asks all replicas to hold their new broadcasts, until half is left.
+//! 1. Above the limit, the replica asks all replicas to hold back new broadcasts, until half of it is left.
 //!    Commands go on, and the replica keeps applying them.
 //! 2. At four times, the replica stops applying. This happens while it catches up, or beside nodes of the release
 //!    c7e58cf, which hold nothing.
-//! 3. Once two more times the limit wait to be applied, the replica takes no more entries. Heartbeats and votes go
+//! 3. Once the unapplied entries reach twice the limit, the replica takes no more entries. Heartbeats and votes go
 //!    on, so this causes no election. A follower gets the entries later, or a snapshot if the leader has dropped them.
 
 use super::group::Group;
@@ -24,7 +24,8 @@ const REQUEST_ROUNDS: u8 = 6;
 #[derive(Default)]
 pub(super) struct Unhandled {
     bytes: u64,
-    /// The bytes of each batch. Components report only bytes, which count for the oldest batches.
+    /// The unhandled bytes of each batch. Components report only a number of handled bytes, which is taken from the
+    /// oldest batches.
     batches: VecDeque<u64>,
 }
 
@@ -64,7 +65,8 @@ impl BackPressure {
         self.is_behind || !self.peers.is_empty()
     }
 
-    /// Takes the memory of the unhandled batches and its limit. Tells the peers to hold or resume broadcasts.
+    /// Compares the memory of the unhandled batches, `bytes`, with its limit. After a change, tells the peers to hold
+    /// or resume their broadcasts.
     pub(super) fn update(&mut self, bytes: u64, max: u64, group: u64, peers: &Group, cx: &mut Context<'_, impl Host>) {
         let is_behind = bytes > if self.is_behind { max / 2 } else { max };
         if std::mem::replace(&mut self.is_behind, is_behind) != is_behind {

@@ -17,13 +17,13 @@ pub struct Propose {
     pub key: Option<RequestKey>,
 }
 
-/// As [`Propose`], for a command that contains the cluster's time.
+/// Like [`Propose`], for a command that contains the cluster's time.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct ProposeDated {
     /// About the size of the command.
     pub bytes: u64,
-    /// Gets the time in milliseconds since 1970.
+    /// Builds the proposal from the time in milliseconds since 1970.
     pub make: Arc<dyn Fn(u64) -> Propose + Send + Sync>,
 }
 
@@ -45,7 +45,7 @@ pub enum Consistency {
     /// Includes everything that was acknowledged before the query. Needs an answer of a majority.
     #[default]
     Linearizable,
-    /// The present state of this replica.
+    /// The current state of this replica.
     Stale,
     /// At least the state at this index, for example that of the caller's last write.
     AtLeast(u64),
@@ -64,7 +64,7 @@ pub struct Query {
 
 /// Removes a node from the group, unless the remaining voters could not form a majority.
 ///
-/// Only the present replica of the node is removed; a replica that joins later stays.
+/// Only the current replica of the node is removed; a replica that joins later stays.
 #[derive(Clone, Copy, Debug)]
 pub struct RemoveMember {
     /// The node.
@@ -87,7 +87,7 @@ pub enum LevelRequest {
     ReadLatest,
     /// Raises the level to the highest that this program knows.
     Raise {
-        /// Also if a member doubts the limits with which it has replayed an older log.
+        /// Raises it even if a member may have replayed an old log with the wrong limits.
         accept_limits: bool,
     },
     /// Sets the limit with this name.
@@ -110,11 +110,12 @@ pub struct ReadNames;
 #[derive(Clone, Copy, Debug)]
 pub struct ReadChannels;
 
-/// Asks whether this is the only node in reach with a service, which it names by one of its limits. False if unknown.
+/// Asks whether no other reachable node runs a service. The argument names one of that service's limits, because hellos
+/// list them. The answer is false if that is unknown.
 #[derive(Clone, Copy, Debug)]
 pub struct RunsAlone(pub &'static str);
 
-/// Returns the numbers of this node's applied [`Propose`] calls since the last call, by their duration in microseconds.
+/// Returns a histogram of the latency of this node's [`Propose`] calls, from microseconds to counts, and resets it.
 #[derive(Clone, Copy, Debug)]
 pub struct TakeWriteTimes;
 
@@ -138,7 +139,7 @@ pub struct LogFigures {
     pub snapshots_sent: u64,
     /// Snapshots that it has received whole.
     pub snapshots_received: u64,
-    /// Followers that get one snapshot after the other at present.
+    /// The number of followers that need one snapshot after another, because they cannot catch up.
     pub snapshot_loops: u64,
     /// Writes of the log, each with its sync.
     pub syncs: u64,

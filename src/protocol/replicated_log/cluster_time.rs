@@ -1,15 +1,16 @@
-//! The date on which the voters' wall clocks agree. No minority of them can move it.
+//! The cluster's time: the wall-clock time on which a majority of the voters agrees. No minority can move it. The code
+//! calls it the *date*, to tell it from monotonic time.
 //!
-//! Each replica asks the voters for their clocks, and keeps the answers as offsets from its own stopwatch. A clock was
-//! read between the question and the answer, so each offset is a span.
+//! Each replica asks the voters for their wall clocks, and stores each answer as an offset from its own monotonic
+//! clock. The voter read its clock at some moment between request and reply, so each offset is an interval.
 //!
-//! | evidence | date |
+//! | situation | date |
 //! |---|---|
-//! | a majority agrees with this node's clock | that clock |
-//! | otherwise | this replica's last date, or a peer's, continued by the stopwatch |
-//! | no replica in reach has a date | the earliest clock that is not older than this program |
+//! | a majority agrees with this node's wall clock | that clock |
+//! | otherwise | this replica's last date, or a peer's, advanced by the monotonic clock |
+//! | no reachable replica has a date | the earliest clock that is not older than this program |
 //!
-//! The last two are kept between the time that a majority has reached, and the time that a majority has not passed.
+//! The last two are clamped between the time that a majority has reached, and the time that a majority has not passed.
 
 use crate::base::id::NodeId;
 use crate::base::time::Time;
@@ -18,21 +19,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Clocks agree if they differ by at most so many milliseconds.
+/// Clocks agree if they differ by at most this many milliseconds.
 const AGREE_MS: i64 = 1000;
-/// A clock that is so many milliseconds off is reported.
+/// A clock that is this many milliseconds off is reported.
 const WRONG_MS: u64 = 5000;
-/// The start of 2026. No right clock is earlier, but one that has lost its battery is.
+/// The start of 2026. A clock that shows an earlier time is wrong, for example because its battery is empty.
 const EARLIEST_MS: u64 = 1_767_225_600_000;
 const ASK_EVERY: Duration = Duration::from_secs(4);
 const ASK_IN_DOUBT_EVERY: Duration = Duration::from_millis(400);
 const SAMPLE_LIFE: Duration = Duration::from_secs(15);
-/// A longer time without an input is a pause, or a jump of the stopwatch.
+/// A longer time without an input means that the process was paused, or that the monotonic clock has jumped.
 const GAP: Duration = Duration::from_secs(1);
 /// How long a replica without a date waits for further voters, if the first ones disagree.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// One look at this node's stopwatch and wall clock.
+/// One reading of this node's monotonic clock and wall clock.
 #[derive(Clone, Copy)]
 pub(super) struct Moment {
     pub(super) now: Time,
@@ -42,7 +43,7 @@ pub(super) struct Moment {
 /// A voter's answer. Its times are milliseconds since 1970.
 #[derive(Serialize, Deserialize, Clone, Copy)]
 pub(super) struct ClockReading {
-    /// In the time of the asking node.
+    /// When the request was sent, by the monotonic clock of the asking node.
     asked: Time,
     wall_ms: u64,
     date_ms: Option<u64>,
@@ -68,18 +69,18 @@ fn offset(unix_ms: u64, at: Time) -> i64 {
     unix_ms.min(1 << 60) as i64 - (at.0 / 1_000_000) as i64
 }
 
-/// See the module.
+/// The samples of the voters' clocks, and this replica's estimate of the date.
 #[derive(Default)]
 pub(super) struct ClusterTime {
     samples: BTreeMap<NodeId, Sample>,
     asked: BTreeMap<NodeId, Time>,
     /// The offset of the last date.
     estimate: Option<i64>,
-    /// Whether the estimate rests on evidence from after `disturbed`.
+    /// Whether the estimate is based on samples from after `disturbed`.
     is_proven: bool,
     /// When one of this node's two clocks last jumped.
     disturbed: Time,
-    /// The last look at the clocks, with the offset of the wall clock.
+    /// The last reading of the monotonic clock, and the offset of the wall clock then.
     seen: (Time, i64),
     undecided_since: Option<Time>,
 }
@@ -90,7 +91,8 @@ impl ClusterTime {
         let own = offset(wall_ms, now);
         let (before, own_before) = std::mem::replace(&mut self.seen, (now, own));
         let has_paused = now.since(before) > GAP;
-        // A step of the wall clock may be right: the stopwatch stands still while a machine is suspended.
+        // Ask the voters again after any jump. The wall clock may be the correct one: the monotonic clock stops while a
+        // machine is suspended.
         if has_paused || (own - own_before).abs() > AGREE_MS {
             let estimate = self.estimate.filter(|_| !has_paused);
             *self = ClusterTime { estimate, disturbed: now, seen: self.seen, ..ClusterTime::default() };
@@ -124,7 +126,7 @@ impl ClusterTime {
         }
     }
 
-    /// Judges the evidence, as of the last call of [`ClusterTime::date`].
+    /// Updates the estimate from the samples, as of the last call of [`ClusterTime::date`].
     pub(super) fn review(&mut self, me: NodeId, voters: &[NodeId]) {
         let (now, own) = self.seen;
         self.samples.insert(me, Sample { asked: now, wall: Span(own, own), date: None });
@@ -147,7 +149,7 @@ impl ClusterTime {
         let of_peers = dates.map(|date| if date.agrees_with(own) { own } else { date.0 }).min();
         let (mut lowest, mut highest): (Vec<i64>, Vec<i64>) = clocks().map(|clock| (clock.0, clock.1)).unzip();
         if lowest.len() < majority {
-            // A link to the leader is enough for writes, so it must be enough for their date.
+            // Use a peer's date. A node that reaches only the leader can write, so it must be able to date its writes.
             return of_peers;
         }
         lowest.sort_unstable();

@@ -1,11 +1,9 @@
-//! The component: knows the phase of the replica, and turns inputs and calls into method calls.
+//! The component. It holds the replica's phase (loading, quarantined, running or disabled), and dispatches inputs and
+//! calls.
 //!
 //! Proposals and reads that arrive before the log is loaded wait for it. [`ReadStatus`] is always answered at once.
 
-use super::NAME;
-use super::automatic_raise::{AutomaticRaise, TICKS_PER_STEP};
-use super::ballast::remove_ballast;
-use super::callers::Callers;
+use super::callers::{Callers, DatedCall};
 use super::calls::{
     ClientRequest, CompactLog, Consistency, LevelRequest, LogFigures, Propose, ProposeDated, Query, ReadChannels,
     ReadDate, ReadFigures, ReadNames, ReadOutcome, ReadStatus, RemoveMember, RunsAlone, TakeWriteTimes,
@@ -13,33 +11,30 @@ use super::calls::{
 };
 use super::cluster_time::{ClusterTime, Moment};
 use super::config::Config;
-use super::dates::DatedCall;
+use super::disk_space::remove_reserve;
 use super::event::ReplicaDisabled;
 use super::extent::Extent;
-use super::fence;
 use super::first_writes::FirstWrites;
-use super::folder_marks::write_format;
 use super::group::{Group, name};
-use super::identity::{IDENTITY, write_identity};
-use super::level::RULES;
-use super::level_raise::LevelRaise;
-use super::level_status::LevelStatus;
+use super::level::{LevelStatus, RULES};
 use super::load_directory::{DirectoryLoader, LoadAction, LoadedDirectory};
+use super::marker_files::{IDENTITY, write_format, write_identity};
+use super::members::ReconfigRequest;
 use super::message::{LogMessage, Message, ProposalReply, QueryReply, ReplicaStatus, Standing};
-use super::probation::Probation;
 use super::proposals::{Proposal, Proposer};
+use super::quarantine::Quarantine;
 use super::reads::ReadRequest;
-use super::reconfiguration::ReconfigRequest;
 use super::repair::Repair;
 use super::replica::{Replica, TICKS_PER_ROUND};
-use super::rivals::Rivals;
 use super::signal::{Halt, Host, Signal, Timer};
-use super::snapshot_file::remove_unfinished;
+use super::snapshots::remove_unfinished;
+use super::split_brain::SplitBrainGuard;
 use super::state_machine::StateMachine;
-use super::upgrade::Upgrade;
+use super::upgrade::{AutomaticRaise, LevelRaise, TICKS_PER_STEP, Upgrade};
 use super::visit::Visit;
 use super::witness::Witness;
 use super::witness_file::Doubt;
+use super::{NAME, fence};
 use crate::base::error::texts::{DISABLED, NEEDS_LEVEL, NO_LEADER, NO_MACHINE, NO_ROOM, REMOVED};
 use crate::base::error::{CallError, Fault};
 use crate::base::event::EventType;
@@ -64,13 +59,13 @@ pub struct ReplicatedLog {
     phase: Phase,
     peers: Group,
     callers: Callers,
-    rivals: Rivals,
+    split_brain: SplitBrainGuard,
     time: ClusterTime,
-    /// Whether the next flush must judge the rivals and the clocks again.
+    /// Whether the next flush must check again for a split brain, and update the cluster's time.
     has_evidence: bool,
     automatic_raise: AutomaticRaise,
     upgrade: Option<Upgrade>,
-    /// The way out for a replica that is disabled by damage.
+    /// Replaces a replica that is disabled because its files are damaged.
     repair: Option<Repair>,
     /// An empty state machine for each channel. They check commands, also before the log is loaded.
     checkers: BTreeMap<Kind, Box<dyn StateMachine>>,
@@ -86,10 +81,10 @@ enum Phase {
     Idle,
     /// Reading the directory.
     Loading(Box<DirectoryLoader>),
-    /// The directory may have gone back, and waits for the other voters.
-    Proving(Box<Probation>),
-    /// The small files that the directory lacks are on their way to the disk.
-    Making(u64, Token, Box<LoadedDirectory>),
+    /// The directory may have been rolled back or copied. The replica waits for the other voters.
+    Quarantined(Box<Quarantine>),
+    /// The missing marker files are being written. Holds the replica id, and the token of the last write.
+    CreatingMarkers(u64, Token, Box<LoadedDirectory>),
     /// A large snapshot is written before the replica starts.
     Saving(Box<(Replica, FirstWrites)>),
     Running(Box<Replica>),
@@ -114,7 +109,7 @@ impl ReplicatedLog {
             phase: Phase::Idle,
             peers,
             callers,
-            rivals: Rivals::default(),
+            split_brain: SplitBrainGuard::default(),
             time: ClusterTime::default(),
             has_evidence: true,
             upgrade: None,
@@ -132,7 +127,7 @@ impl ReplicatedLog {
             planted!(self.config.mutant, FirstHellosLost) && (self.config.tick * self.ticks as u32).as_secs() == 0,
         );
         if let Input::Disk { token, .. } = &input {
-            self.rivals.disk_done(*token)?;
+            self.split_brain.disk_done(*token)?;
         }
         match (input, &mut self.phase) {
             (Input::Started(start), _) => {
@@ -160,14 +155,14 @@ impl ReplicatedLog {
                 }
                 LoadAction::Loaded(loaded) => self.loaded(loaded, cx)?,
             },
-            (Input::Disk { token, result }, Phase::Making(id, last, loaded)) => {
+            (Input::Disk { token, result }, Phase::CreatingMarkers(id, last, loaded)) => {
                 result?;
                 if token == *last {
                     let (id, loaded) = (*id, std::mem::take(&mut **loaded));
                     self.run(id, loaded, cx)?;
                 }
             }
-            (Input::Disk { result, .. }, Phase::Proving(probation)) => probation.disk_done(result, cx)?,
+            (Input::Disk { result, .. }, Phase::Quarantined(quarantine)) => quarantine.disk_done(result, cx)?,
             (Input::Disk { result, .. }, Phase::Disabled { .. }) => {
                 self.repair.as_mut().map_or(Ok(()), |repair| repair.disk_done(result, cx))?;
             }
@@ -189,7 +184,7 @@ impl ReplicatedLog {
             (Input::Consumed { bytes, .. }, Phase::Running(replica)) => replica.consumed(bytes),
             (Input::Stop, _) => {
                 self.peers.witness_mut().stop(cx);
-                // A short command may end before the next round.
+                // Log now, because a short-lived CLI command may stop the node before the next round.
                 self.log_news(cx);
             }
             (Input::Peer(change), _) => self.peer_changed(change, cx),
@@ -199,8 +194,10 @@ impl ReplicatedLog {
             (Input::Signal(Signal::Timer(Timer::Gather)), Phase::Running(replica)) => replica.gathered(),
             (Input::Signal(Signal::Timer(Timer::Tick)), _) => self.tick(cx)?,
             (Input::Event(event), _) => {
-                event.get::<ClusterMet>().into_iter().for_each(|met| self.rivals.met(met.clone(), cx.now()));
-                event.get::<RunsTwice>().map_or(Ok(()), |RunsTwice(refusal)| self.rivals.runs_twice(refusal, cx))?;
+                event.get::<ClusterMet>().into_iter().for_each(|met| self.split_brain.met(met.clone(), cx.now()));
+                event
+                    .get::<RunsTwice>()
+                    .map_or(Ok(()), |RunsTwice(refusal)| self.split_brain.runs_twice(refusal, cx))?;
                 self.has_evidence = true;
             }
             (Input::Signal(Signal::UpgradeStep(outcome)), _) => {
@@ -235,13 +232,13 @@ impl ReplicatedLog {
                 }
             }
             Phase::Disabled { why, .. } => self.callers.expire(false, Some(why), cx),
-            Phase::Proving(probation) => {
-                let cause: Option<String> = probation.cause(self.peers.witness());
+            Phase::Quarantined(quarantine) => {
+                let cause: Option<String> = quarantine.cause(self.peers.witness());
                 self.callers.expire(cause.is_none(), cause.as_deref(), cx);
                 if self.ticks % TICKS_PER_ROUND == 1 {
-                    probation.count_round(self.ticks / TICKS_PER_ROUND, &self.peers, cx);
+                    quarantine.count_round(self.ticks / TICKS_PER_ROUND, &self.peers, cx);
                 }
-                self.release_copy(cx)?;
+                self.end_quarantine(cx)?;
             }
             _ => self.callers.expire(true, None, cx),
         }
@@ -255,7 +252,8 @@ impl ReplicatedLog {
         Ok(())
     }
 
-    /// Runs the replica until nothing moves, and then judges new evidence with its newest members.
+    /// Runs the replica until it is idle. Then checks for a split brain and updates the cluster's time, both with the
+    /// newest members.
     fn settle(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let Phase::Running(replica) = &mut self.phase else { return Ok(()) };
         replica.run_until_idle(&mut self.peers, &mut self.callers, cx)?;
@@ -266,13 +264,13 @@ impl ReplicatedLog {
             cx.restart_above(earlier);
         }
         let voters: Vec<NodeId> = replica.state().into_iter().flat_map(|state| state.voting()).collect();
-        let entering = || self.peers.entering(|node| self.rivals.is_fenced(node), cx);
+        let entering = || self.peers.entering(|node| self.split_brain.is_fenced(node), cx);
         let claim = replica.claim().unwrap_or_else(|| ClusterClaim { cluster: entering(), ..ClusterClaim::default() });
-        if !planted!(self.config.mutant, RivalsIgnored) {
-            self.rivals.review(claim, &voters, cx)?;
+        if !planted!(self.config.mutant, SplitBrainIgnored) {
+            self.split_brain.review(claim, &voters, cx)?;
         }
         self.time.date(moment(cx));
-        // Before that, the list of voters may be an old one, such as this node alone.
+        // Without a leader, the list of voters may be outdated, and may name only this node.
         if replica.has_leader() {
             self.time.review(cx.me().node, &voters);
         }
@@ -286,7 +284,7 @@ impl ReplicatedLog {
     fn exchange_evidence(&mut self, voters: &[NodeId], cx: Cx<'_, '_>) {
         for peer in self.peers.introduced(cx) {
             let asks = voters.contains(&peer.node) && self.time.asks(peer.node, cx.now());
-            let claim = self.rivals.news_for(peer.node).map(LogMessage::Claim);
+            let claim = self.split_brain.news_for(peer.node).map(LogMessage::Claim);
             for message in claim.into_iter().chain(asks.then_some(LogMessage::AskDate(cx.now()))) {
                 cx.send(To::Incarnation(peer), Lane::Control, &Message(message));
             }
@@ -331,7 +329,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// Lists the raises of the level for which this node collects the answers of the members.
+    /// Lists the level raises for which this node collects the answers of the members.
     fn raises(&mut self) -> impl Iterator<Item = &mut LevelRaise> {
         self.upgrade.iter_mut().map(Upgrade::raise).chain([self.automatic_raise.raise()])
     }
@@ -356,44 +354,44 @@ impl ReplicatedLog {
     fn level_status(&self, cx: &Context<'_, Self>) -> LevelStatus {
         let Phase::Running(replica) = &self.phase else { return LevelStatus::default() };
         let mut status = replica.level_status(&self.peers, cx);
-        status.conflicts = self.rivals.conflicts().chain(status.conflicts).collect();
+        status.conflicts = self.split_brain.conflicts().chain(status.conflicts).collect();
         status.writes_wait = self.why_writes_wait();
-        LevelStatus { wrong_clock: self.time.warning(self.peers.own_name()), rival: self.rivals.split(), ..status }
+        LevelStatus { wrong_clock: self.time.warning(self.peers.own_name()), rival: self.split_brain.split(), ..status }
     }
 
     fn loaded(&mut self, mut loaded: Box<LoadedDirectory>, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let group = loaded.state.as_ref().map(|loaded| loaded.state.founders.group());
         if let Some((wanted, group)) = self.config.cluster.zip(group).filter(|(wanted, group)| wanted != group) {
-            self.rivals.retire(Some(group), cx);
+            self.split_brain.retire(Some(group), cx);
             return Err(Halt::Disabled(format!(
                 "its directory belongs to the cluster {group:016x}, not to {wanted:016x} (nothing was changed): use the \
                  right directory, or correct `cluster_id`. A recovery or restore gives a cluster a new id"
             )));
         }
         // A fenced directory can still be read, backed up and recovered.
-        self.rivals.load(loaded.fence.clone().filter(|_| self.config.new_group.is_none()), group)?;
+        self.split_brain.load(loaded.fence.clone().filter(|_| self.config.new_group.is_none()), group)?;
         let end = loaded.recovered.as_ref().map(|log| log.end).unwrap_or_default();
         let witness = self.peers.witness_mut();
         *witness = Witness::new(std::mem::take(&mut loaded.witness), end, &self.config);
         let is_restored = loaded.state.is_some() && self.config.is_restored.load(Ordering::Relaxed);
         let Some(doubt) = witness.doubt().max(is_restored.then_some(Doubt::Restored)) else {
-            return self.make(loaded, cx);
+            return self.create_markers(loaded, cx);
         };
         witness.raise_doubt(doubt, cx);
-        let probation = Probation::new(loaded, &self.config, witness, cx);
-        self.rivals.hold_copy(probation.members(), cx);
-        self.phase = Phase::Proving(Box::new(probation));
+        let quarantine = Quarantine::new(loaded, &self.config, witness, cx);
+        self.split_brain.announce_quarantine(quarantine.members(), cx);
+        self.phase = Phase::Quarantined(Box::new(quarantine));
         Ok(())
     }
 
-    /// Ends the wait of a copy, if its peers have told enough.
-    fn release_copy(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
-        let Phase::Proving(probation) = &mut self.phase else { return Ok(()) };
-        probation.release(self.peers.witness_mut(), cx)?.map_or(Ok(()), |loaded| self.make(loaded, cx))
+    /// Ends the quarantine, if the answers of the peers allow it.
+    fn end_quarantine(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
+        let Phase::Quarantined(quarantine) = &mut self.phase else { return Ok(()) };
+        quarantine.release(self.peers.witness_mut(), cx)?.map_or(Ok(()), |loaded| self.create_markers(loaded, cx))
     }
 
-    /// Writes the small files that the directory lacks, and then runs its replica.
-    fn make(&mut self, loaded: Box<LoadedDirectory>, cx: Cx<'_, '_>) -> Result<(), Halt> {
+    /// Writes the marker files that the directory lacks, and then starts its replica.
+    fn create_markers(&mut self, loaded: Box<LoadedDirectory>, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let id = loaded.replica.unwrap_or_else(|| cx.rng().u64(1..));
         let extent = loaded.extent.unwrap_or(Extent::new(id, None));
         if !extent.needs_creation() {
@@ -404,11 +402,11 @@ impl ReplicatedLog {
             cx.disk(write_format(1));
             cx.disk(write_identity(IDENTITY, cx.me().node, id));
         } else {
-            // A crash has torn the file, perhaps on a full disk.
+            // A crash has torn `EXTENT`, perhaps on a full disk. Free space first, so that the new file fits.
             cx.disk(remove_unfinished());
-            cx.disk(remove_ballast());
+            cx.disk(remove_reserve());
         }
-        self.phase = Phase::Making(id, cx.disk(extent.create()), loaded);
+        self.phase = Phase::CreatingMarkers(id, cx.disk(extent.create()), loaded);
         Ok(())
     }
 
@@ -448,9 +446,9 @@ impl ReplicatedLog {
     }
 
     fn forget(&mut self, peer: Incarnation) {
-        self.rivals.forget(peer.node);
-        if let Phase::Proving(probation) = &mut self.phase {
-            probation.forget(peer.node);
+        self.split_brain.forget(peer.node);
+        if let Phase::Quarantined(quarantine) = &mut self.phase {
+            quarantine.forget(peer.node);
         }
         let Some(id) = self.peers.forget(peer.node) else { return };
         self.raises().for_each(|raise| raise.forget(id));
@@ -478,12 +476,12 @@ impl ReplicatedLog {
             (LogMessage::Date(reading), _) => self.time.record(from.node, reading, cx.now()),
             (LogMessage::Claim(claim), _) => {
                 cx.note_claim(from, &claim);
-                self.rivals.heard(from.node, name(from.node, cx), claim, cx.now());
+                self.split_brain.heard(from.node, name(from.node, cx), claim, cx.now());
             }
             (LogMessage::Hello(hello), phase) => {
                 let met = hello.replica;
                 let is_valid = self.peers.meet(from, hello, body);
-                // A founding depends on the zones.
+                // Update the zones before `meet`, because the decision to found a group depends on them.
                 self.peers.publish_zones(cx);
                 if !is_valid {
                     self.junk += 1;
@@ -503,7 +501,7 @@ impl ReplicatedLog {
                 }
                 if let Some(own) = replica.standing(group).filter(|_| theirs.is_copy) {
                     let own = Standing { moves: [(own.replica, witness.epoch())].into(), ..own };
-                    let body = witness.testimony_for(from.node, theirs.replica, None);
+                    let body = witness.mark_report_for(from.node, theirs.replica, None);
                     cx.send_with(
                         To::Incarnation(from),
                         Lane::Control,
@@ -513,15 +511,15 @@ impl ReplicatedLog {
                 }
             }
             (LogMessage::HelloRequest, _) => self.peers.greet(from, cx),
-            (message, Phase::Proving(probation)) => {
-                probation.receive(from.node, message, body, self.peers.witness_mut(), cx);
-                self.release_copy(cx)?;
+            (message, Phase::Quarantined(quarantine)) => {
+                quarantine.receive(from.node, message, body, self.peers.witness_mut(), cx);
+                self.end_quarantine(cx)?;
             }
             (message, Phase::Running(replica)) => {
                 self.junk += u64::from(!replica.receive(from, message, body, &mut self.peers, &self.callers.reads, cx));
             }
-            // A replica that is removed while it joins may be added again, by a request that it has sent before it knew.
-            // The leader would then count on a replica that never answers.
+            // A removed replica still gets Raft messages if a join request that it sent earlier has added it again. The
+            // leader would then count on a replica that never answers, so ask for another removal.
             (LogMessage::Engine(_, message), Phase::Disabled { is_removed: true, .. }) => {
                 self.peers.request(ReconfigRequest::Remove(message.to), cx);
             }
@@ -560,7 +558,7 @@ impl ReplicatedLog {
         while let Some(call) = self.callers.dated.take() {
             call.refuse(disabled(&why), cx);
         }
-        self.rivals.retire(self.repair.as_ref().and_then(Repair::group).or(self.config.cluster), cx);
+        self.split_brain.retire(self.repair.as_ref().and_then(Repair::group).or(self.config.cluster), cx);
         if let Some(upgrade) = self.upgrade.take() {
             upgrade.into_caller().send(Err(CallError::Failed(format!("{DISABLED}: {why}"))), cx);
         }
@@ -572,8 +570,8 @@ impl ReplicatedLog {
         match &self.phase {
             Phase::Running(replica) => replica.status(),
             Phase::Disabled { why, .. } => ReplicaStatus { unusable: Some(why.clone()), ..ReplicaStatus::default() },
-            Phase::Proving(probation) => {
-                ReplicaStatus { unusable: probation.cause(self.peers.witness()), ..ReplicaStatus::default() }
+            Phase::Quarantined(quarantine) => {
+                ReplicaStatus { unusable: quarantine.cause(self.peers.witness()), ..ReplicaStatus::default() }
             }
             _ => ReplicaStatus::default(),
         }
@@ -588,11 +586,11 @@ impl ReplicatedLog {
         };
         let refused = match self.check(&propose) {
             Err(why) => why,
-            // Below the lowest level, the proposal waits in the queue.
+            // While the cluster is below the lowest writable level, the proposal waits in the queue.
             Ok(needed) if needed <= level.max(self.config.level_min()) => {
                 let Propose { channel, command, key } = propose;
-                let asker = Proposer::Call(reply.clone(), reply.deadline().since(cx.now()));
-                let proposal = Proposal { asker, key, channel, messages: 0, body: command };
+                let proposer = Proposer::Call(reply.clone(), reply.deadline().since(cx.now()));
+                let proposal = Proposal { proposer, key, channel, messages: 0, body: command };
                 if !self.callers.proposals.add(proposal, self.config.proposed_bytes_max) {
                     reply.send(Err(CallError::Overloaded(format!("{} writes wait", self.callers.proposals.len()))), cx);
                 }
@@ -689,7 +687,7 @@ impl NetComponent for ReplicatedLog {
         self.dispatch(input, cx).or_else(|halt| self.halt(halt, cx))
     }
 
-    /// All inputs of a run share one round of the engine, one write, one sync.
+    /// All inputs since the last flush share one round of the engine, one write and one sync.
     fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         self.settle(cx).or_else(|halt| self.halt(halt, cx))?;
         if !matches!(self.phase, Phase::Running(_)) {
@@ -704,7 +702,7 @@ impl NetComponent for ReplicatedLog {
         match &self.phase {
             Phase::Running(replica) => replica.inspect(&self.callers.reads, into),
             Phase::Disabled { why, .. } => into.row("disabled", why),
-            Phase::Proving(_) => into.row("role", "its directory is in doubt: waits for the other voters"),
+            Phase::Quarantined(_) => into.row("role", "its directory is in doubt: waits for the other voters"),
             _ => into.row("role", "reads its log"),
         }
         into.row("leader", status.leader.map_or("none".to_string(), |node| node.to_string()));
@@ -720,7 +718,7 @@ impl NetComponent for ReplicatedLog {
         }
     }
 
-    /// Entries have no id before they are committed.
+    /// The result has no message id, because entries get none before they are committed.
     fn explain_request(&self, _: &RequestNumber) -> Option<RequestState> {
         if self.callers.proposals.is_empty() {
             return None;

@@ -42,20 +42,22 @@ pub struct Config {
     pub asks_before_forgetting: bool,
     /// The name that this node shares with the nodes that may fail together with it.
     pub zone: Option<String>,
-    /// The id of the only group that the replica may belong to. It then never founds one.
+    /// The id of the only group that the replica may belong to. With an id, it never founds a new group.
     pub cluster: Option<u64>,
-    /// How long a lone replica without a write waits at its start, so that a group that misses it can reach it. A replica
-    /// also waits so long before it founds a group in several zones.
+    /// How long a single, unused replica waits at its start before it serves. An existing cluster that lists this node
+    /// can reach it in that time, which prevents a split brain. A replica also waits this long before it founds a group
+    /// in several zones.
     pub claim_wait: Duration,
     /// Facts about the real files. Without their creation times, only the peers notice an older copy of the directory.
     pub files: Option<Arc<dyn FileFacts>>,
     /// Whether the operator has said that the directory was restored. The replica clears this once it may run.
     pub is_restored: Arc<AtomicBool>,
-    /// How long copies wait for a peer that is no copy, because their originals may have got further peers since.
+    /// How long quarantined directories that have met only other quarantined ones wait for a regular peer. The cluster
+    /// may have gained members since the copies were made.
     pub copy_wait: Duration,
     /// Makes the replica the only member of a new group, with the data in its directory.
     pub new_group: Option<NewGroup>,
-    /// Whether nobody has chosen the limits of the machines, so that they never replace the limits of an existing group.
+    /// Whether the limits of the machines are mere defaults, which must never replace the limits of an existing group.
     pub keeps_limits: bool,
     /// The highest cluster level that the replica knows. Tests lower it to write the directories of old releases, and raise
     /// it to play the next release.
@@ -155,7 +157,7 @@ impl Config {
     }
 }
 
-/// Bugs for the tests to catch.
+/// Deliberate bugs that the tests must find.
 #[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Mutant {
@@ -178,7 +180,7 @@ pub enum Mutant {
     /// Every hello that a replica sends in its first second is lost.
     FirstHellosLost,
     /// A leader removes a voter without asking whether the others still answer.
-    NoRollCall,
+    NoQuorumProbe,
     /// A leader appends proposals after their deadline.
     DeadlineIgnored,
     /// The state machines use the configured limits instead of the recorded limits.
@@ -195,10 +197,10 @@ pub enum Mutant {
     ExtentIgnored,
     /// Each node takes its own wall clock for the cluster's time.
     OwnClockTrusted,
-    /// No cluster stops for another one that claims its place.
-    RivalsIgnored,
+    /// A split brain never fences a cluster.
+    SplitBrainIgnored,
     /// New data may take the last bytes of a disk.
-    NoBallast,
+    NoDiskReserve,
     /// The files that an interrupted compaction has left stay.
     LeftoversKept,
     /// A replica does not check the marks that its peers return.

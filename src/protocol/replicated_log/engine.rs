@@ -4,20 +4,21 @@
 //!
 //! The engine draws election timeouts from a thread-local random generator. After each call, this wrapper
 //! replaces the timeout with a function of seed, replica and term. So runs with the same seed are identical.
+//!
+//! The wrapper also adapts the engine to slow links ([`Paused`]) and to slow elections ([`ElectionBackoff`]), and checks for
+//! a live quorum before a voter is removed ([`QuorumProbe`]).
 
 use super::entry_cache::EntryCache;
-use super::flow;
 use super::level::put_mark;
 use super::members::ConfChange;
-use super::mix::mix;
-use super::roll_call::{RollCall, Round};
-use super::snapshot_meta::{GroupConfig, SnapshotMeta};
-use super::wire::{Fingerprint, LocalPosition, WireEntry, WireMessage};
+use super::mix;
+use super::wire::{Fingerprint, GroupConfig, LocalPosition, SnapshotMeta, WireEntry, WireMessage};
 use crate::base::error::Fault;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry, HardState, Message, MessageType,
 };
-use raft::{Config, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
+use raft::{Config, Progress, ProgressState, Raft, RawNode, ReadOnlyOption, SnapshotStatus, StateRole, Storage};
+use std::collections::BTreeMap;
 
 /// Ticks without a leader before an election: minimum (inclusive) and maximum (exclusive).
 const ELECTION_TICKS: (usize, usize) = (20, 60);
@@ -72,7 +73,7 @@ pub(super) struct Engine {
     led_ticks: usize,
     /// The term and the index of this replica's last answer that has accepted entries.
     accepted: (u64, u64),
-    roll_call: RollCall,
+    quorum_probe: QuorumProbe,
 }
 
 impl Engine {
@@ -95,11 +96,11 @@ impl Engine {
             min_election_tick: ELECTION_TICKS.0,
             max_election_tick: ELECTION_TICKS.1,
             heartbeat_tick: HEARTBEAT_TICKS,
-            max_size_per_msg: flow::MESSAGE_BYTES,
-            max_inflight_msgs: flow::INFLIGHT_MIN,
+            max_size_per_msg: MESSAGE_BYTES,
+            max_inflight_msgs: INFLIGHT_MIN,
             max_uncommitted_size: UNCOMMITTED_BYTES,
-            // A read is answered after a round of heartbeats: no lease, which a
-            // transfer of leadership makes stale.
+            // Confirm each read by a round of heartbeats. A leader lease would give stale reads after a leadership
+            // transfer.
             read_only_option: ReadOnlyOption::Safe,
             check_quorum: true,
             pre_vote: true,
@@ -107,7 +108,7 @@ impl Engine {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&config, store, &logger).map_err(broken)?;
-        let mut engine = Engine { raw, seed, led_ticks: 0, accepted: (0, 0), roll_call: RollCall::default() };
+        let mut engine = Engine { raw, seed, led_ticks: 0, accepted: (0, 0), quorum_probe: QuorumProbe::default() };
         engine.settle();
         Ok(engine)
     }
@@ -122,8 +123,9 @@ impl Engine {
 
     pub(super) fn tick(&mut self) {
         self.led_ticks = if self.leads() { self.led_ticks.saturating_add(1) } else { 0 };
-        self.roll_call.retain(|id| self.raw.raft.prs().get(id).is_some());
-        // The first quorum check would come before the first heartbeats have returned from far away.
+        self.quorum_probe.retain(|id| self.raw.raft.prs().get(id).is_some());
+        // Delay a new leader's first quorum check. On a link with high latency, it would come before the first
+        // heartbeat responses, and depose the leader.
         if (1..=ELECTION_TICKS.0).contains(&self.led_ticks) {
             self.raw.raft.election_elapsed = 0;
         }
@@ -151,13 +153,14 @@ impl Engine {
             return true; // the leader keeps its role after a while
         }
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse && message.term == self.term() {
-            self.roll_call.note_answer(message.from);
+            self.quorum_probe.note_answer(message.from);
         }
-        let paused = flow::before_step(&mut self.raw.raft, &message);
+        let paused = before_step(&mut self.raw.raft, &message);
         let (is_append, made) = (message.get_msg_type() == MessageType::MsgAppend, self.raw.raft.msgs.len());
         let is_empty = message.entries.is_empty();
         if self.confirms_itself(&message) {
-            // This option only makes the engine answer without heartbeats. No lease is involved.
+            // This option only makes the engine answer without a round of heartbeats, for this one step. No lease is
+            // involved.
             self.raw.raft.read_only.option = ReadOnlyOption::LeaseBased;
         }
         let _ = self.raw.step(message);
@@ -165,7 +168,7 @@ impl Engine {
         if is_append && self.raw.raft.msgs.len() == made + 1 {
             self.drop_repeated_answer(is_empty && self.commit() > here.commit);
         }
-        paused.into_iter().for_each(|paused| flow::keep_paused(&mut self.raw.raft, paused));
+        paused.into_iter().for_each(|paused| keep_paused(&mut self.raw.raft, paused));
         self.settle();
         true
     }
@@ -221,7 +224,7 @@ impl Engine {
 
     /// Applies a membership change and returns the new configuration.
     pub(super) fn apply_change(&mut self, change: Option<&ConfChange>) -> Result<GroupConfig, Fault> {
-        // the engine itself leaves a joint membership by an empty change
+        // The engine leaves a joint configuration by an empty change, which arrives here as `None`.
         let change = change.map(ConfChange::to_raft).unwrap_or_default();
         let conf = self.raw.apply_conf_change(&change).map_err(broken)?;
         self.settle();
@@ -251,7 +254,7 @@ impl Engine {
         self.raw.report_snapshot(to, if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
     }
 
-    /// The next round, if there is something to do.
+    /// Takes the next `Ready` of the engine, if there is one. This module calls that a *round*.
     pub(super) fn work(&mut self) -> Result<Option<EngineReady>, Fault> {
         if !self.raw.has_ready() {
             return Ok(None);
@@ -274,7 +277,7 @@ impl Engine {
             self.raw.mut_store().set_hard(hard.clone());
         }
         let mut messages = ready.take_messages();
-        messages.iter().for_each(|message| flow::fit_window(&mut self.raw.raft, message));
+        messages.iter().for_each(|message| fit_window(&mut self.raw.raft, message));
         messages.extend(requests);
         let work = EngineReady {
             number: ready.number(),
@@ -291,13 +294,13 @@ impl Engine {
         Ok(Some(work))
     }
 
-    /// The rounds up to this number are durable.
+    /// Tells the engine that the rounds up to this number are durable.
     pub(super) fn persisted(&mut self, number: u64) {
         self.raw.on_persist_ready(number);
         self.settle();
     }
 
-    /// Everything up to this index is applied.
+    /// Tells the engine that the entries up to this index are applied.
     pub(super) fn applied(&mut self, index: u64) {
         self.raw.advance_apply_to(index);
         self.settle();
@@ -354,7 +357,7 @@ impl Engine {
     }
 
     /// Returns whether the election timer has ended, and the next term has not begun.
-    pub(super) fn asks_for_pre_votes(&self) -> bool {
+    fn asks_for_pre_votes(&self) -> bool {
         self.raw.raft.state == StateRole::PreCandidate
     }
 
@@ -385,14 +388,14 @@ impl Engine {
         self.raw.raft.prs().get(id).is_some_and(|progress| progress.recent_active)
     }
 
-    /// Lets a leader ask all replicas for an answer.
-    pub(super) fn call_roll(&mut self) -> Round {
+    /// Sends a heartbeat to all replicas now. Pass the result to [`Engine::has_answered`].
+    pub(super) fn probe_quorum(&mut self) -> ProbeRound {
         self.raw.ping();
-        self.roll_call.begin()
+        self.quorum_probe.begin()
     }
 
-    pub(super) fn has_answered(&self, id: u64, since: Round) -> bool {
-        self.roll_call.has_answered(id, since)
+    pub(super) fn has_answered(&self, id: u64, since: ProbeRound) -> bool {
+        self.quorum_probe.has_answered(id, since)
     }
 }
 
@@ -416,6 +419,165 @@ impl ConfChange {
 
 fn broken(error: raft::Error) -> Fault {
     Fault::Broken(format!("the consensus engine: {error}"))
+}
+
+/// Maximum bytes of entries in one message, unless one entry is larger.
+const MESSAGE_BYTES: u64 = 256 << 10;
+/// Maximum number of messages with entries in flight to one follower.
+const INFLIGHT_MAX: usize = 64;
+/// The same for large messages. A follower starts with this window.
+const INFLIGHT_MIN: usize = 8;
+/// The bytes in flight at which the window aims.
+const WINDOW_BYTES: usize = 8 << 20;
+
+/// The progress of a follower whose window is full, saved before the engine handles its heartbeat response.
+///
+/// raft-rs expects a network that loses messages: at each heartbeat response, it resends entries or widens a full
+/// window. But here heartbeats overtake entries and a link loses nothing, so a slow follower would get more and more
+/// duplicates. [`keep_paused`] sends it an empty append instead, which follows the entries on their lane. Only the
+/// response to that append can prove a loss.
+pub(super) struct Paused {
+    follower: u64,
+    progress: Progress,
+    /// The messages that the engine had made before.
+    messages: usize,
+}
+
+/// Flow control. Call this before the engine handles a peer's `message`, and pass a result to [`keep_paused`]
+/// afterwards.
+fn before_step<S: Storage>(raft: &mut Raft<S>, message: &Message) -> Option<Paused> {
+    if raft.state != raft::StateRole::Leader || message.term != raft.term {
+        return None;
+    }
+    let (follower, messages) = (message.from, raft.msgs.len());
+    let progress =
+        raft.mut_prs().get_mut(follower).filter(|it| it.is_paused() && it.state != ProgressState::Snapshot)?;
+    match message.get_msg_type() {
+        MessageType::MsgHeartbeatResponse => return Some(Paused { follower, progress: progress.clone(), messages }),
+        // The follower has answered the empty append without the entries before it, so it has dropped them.
+        MessageType::MsgAppendResponse if !message.reject && message.index + 1 >= progress.next_idx => {
+            progress.resume()
+        }
+        _ => {}
+    }
+    None
+}
+
+/// Removes the entries that the last step has queued for a paused follower, and restores its progress.
+fn keep_paused<S: Storage>(raft: &mut Raft<S>, Paused { follower, progress, messages }: Paused) {
+    let is_append = |it: &&mut Message| it.to == follower && it.get_msg_type() == MessageType::MsgAppend;
+    let Some(append) = raft.msgs.iter_mut().skip(messages).find(is_append) else { return };
+    append.clear_entries();
+    if let Some(now) = raft.mut_prs().get_mut(follower) {
+        debug_assert!(now.state == progress.state && now.matched == progress.matched, "a heartbeat proves no entry");
+        (now.next_idx, now.paused, now.ins) = (progress.next_idx, progress.paused, progress.ins);
+    }
+}
+
+/// Sizes the window of a follower by the `message` that it has just been sent.
+fn fit_window<S: Storage>(raft: &mut Raft<S>, message: &Message) {
+    let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
+    if message.get_msg_type() == MessageType::MsgAppend && bytes > 0 {
+        raft.adjust_max_inflight_msgs(message.to, (WINDOW_BYTES / bytes).clamp(INFLIGHT_MIN, INFLIGHT_MAX));
+    }
+}
+
+/// Identifies one broadcast of heartbeats in a [`QuorumProbe`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct ProbeRound(u64);
+
+/// Records which replicas have answered a heartbeat of this leader since a given moment.
+///
+/// raft-rs counts a silent replica as active until its next quorum check. The removal of a voter needs newer answers,
+/// because a group that has lost its majority cannot undo the removal.
+#[derive(Default)]
+pub(super) struct QuorumProbe {
+    latest: ProbeRound,
+    /// For each replica, the latest round before its last answer.
+    answers: BTreeMap<u64, ProbeRound>,
+}
+
+impl QuorumProbe {
+    /// Returns a round in which nobody has answered yet.
+    pub(super) fn begin(&mut self) -> ProbeRound {
+        self.latest.0 += 1;
+        self.latest
+    }
+
+    fn note_answer(&mut self, replica: u64) {
+        self.answers.insert(replica, self.latest);
+    }
+
+    pub(super) fn has_answered(&self, replica: u64, since: ProbeRound) -> bool {
+        self.answers.get(&replica).is_some_and(|answer| answer.0 >= since.0)
+    }
+
+    /// Forgets the replicas that are no members.
+    pub(super) fn retain(&mut self, is_member: impl Fn(u64) -> bool) {
+        self.answers.retain(|replica, _| is_member(*replica));
+    }
+}
+
+/// The largest factor by which the timer is slowed down.
+const SLOWDOWN_MAX: u32 = 24;
+/// This many terms without a leader are usual, because votes can be split.
+const TERMS_USUAL: u32 = 2;
+/// The shortest election timeout lasts for four syncs of this many ticks.
+const SYNC_TICKS_USUAL: u32 = 5;
+/// The backoff is reset once a leader has lasted this many ticks. A vote that ends just too late yields a leader for
+/// only one round trip.
+const SETTLED_TICKS: u32 = 80;
+
+/// Slows the election timer down while a vote is in progress.
+///
+/// A vote takes a round trip and up to four syncs. A replica whose timer expires earlier starts the next term, and so
+/// spoils the vote. Only this wait grows: a follower detects a failed leader as quickly as on a fast machine.
+#[derive(Default)]
+pub(super) struct ElectionBackoff {
+    terms: Terms,
+    is_voting: bool,
+    skipped: u32,
+}
+
+/// Counts the terms that an election has taken so far.
+#[derive(Default)]
+struct Terms {
+    newest: Option<u64>,
+    /// The ticks for which the newest term has had a leader.
+    led_ticks: u32,
+    count: u32,
+}
+
+impl Terms {
+    /// Returns whether a term has begun since the last tick.
+    fn tick(&mut self, term: u64, has_leader: bool) -> bool {
+        let has_begun = self.newest.replace(term).is_some_and(|before| before < term);
+        if has_begun {
+            // Count the terms that had no leader. A series of quick leadership transfers says nothing about the
+            // duration of a vote.
+            self.count += u32::from(self.led_ticks == 0 || self.count == 0);
+            self.led_ticks = 0;
+        }
+        self.led_ticks = self.led_ticks.saturating_add(has_leader.into());
+        if self.led_ticks >= SETTLED_TICKS {
+            self.count = 0;
+        }
+        has_begun
+    }
+}
+
+impl ElectionBackoff {
+    /// Returns whether the engine gets this tick. `sync_ticks` is the time that the own disk takes for a write.
+    pub(super) fn ticks(&mut self, engine: &Engine, sync_ticks: u32) -> bool {
+        self.is_voting |= self.terms.tick(engine.term(), engine.leader() != 0);
+        self.is_voting &= engine.leader() == 0 && !engine.asks_for_pre_votes();
+        // Slow disks of other replicas and a slow network show only as failed terms, so back off exponentially with
+        // those.
+        let by_failures = 1 << self.terms.count.saturating_sub(TERMS_USUAL).min(5);
+        let slowdown = (1 + sync_ticks / SYNC_TICKS_USUAL).max(by_failures).min(SLOWDOWN_MAX);
+        self.skipped = if self.is_voting && self.skipped + 1 < slowdown { self.skipped + 1 } else { 0 };
+        self.skipped == 0
+    }
 }
 
 /// An entry for tests.
@@ -566,5 +728,21 @@ mod tests {
         assert_eq!(engine.raw.raft.read_only.option, ReadOnlyOption::Safe);
         assert!(engine.raw.raft.check_quorum && engine.raw.raft.pre_vote);
         assert_eq!(engine.raw.raft.priority, 0);
+    }
+
+    /// Each term has a leader for this many ticks.
+    fn count_after(led_ticks: &[u32]) -> u32 {
+        let mut terms = Terms::default();
+        for (term, ticks) in (1..).zip(led_ticks) {
+            (0..=*ticks).for_each(|tick| _ = terms.tick(term, tick > 0));
+        }
+        terms.count
+    }
+
+    #[test]
+    fn only_a_leader_that_lasts_ends_the_back_off() {
+        assert_eq!(count_after(&[0, 0, 0, 0, 18, 0]), 4);
+        assert_eq!(count_after(&[0, 0, 0, 0, SETTLED_TICKS, 0]), 1);
+        assert_eq!(count_after(&[5; 20]), 1);
     }
 }

@@ -1,7 +1,7 @@
 //! The header of a log entry. The header identifies the proposal, so that it is applied only once.
 
 use super::level::{put_mark, take_mark};
-use super::mix::mix;
+use super::mix;
 use crate::base::codec::{put_head, take_head};
 use crate::base::id::{Incarnation, Kind};
 use blake2::{Blake2b512, Digest};
@@ -87,8 +87,8 @@ impl From<StoredKey> for Option<RequestKey> {
 
 /// Channel of entries without an effect. No state machine has it.
 pub(super) const NO_EFFECT: Kind = Kind::of("replicated_log.no_effect");
-/// Channel of the leader's own entries that say that a period has ended; their number
-/// is 0. See [`super::outcomes`].
+/// Channel of the entries with which a leader ends a period of idempotency keys. Their number is 0. See
+/// [`super::outcomes`].
 const PERIOD: Kind = Kind::of("replicated_log.period");
 
 /// An entry's head; the body follows.

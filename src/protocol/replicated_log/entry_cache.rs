@@ -2,7 +2,7 @@
 //! is asynchronous. Compaction after each snapshot limits the size. A large state has rare snapshots, so its cache is
 //! also trimmed between them.
 
-use super::snapshot_meta::SnapshotMeta;
+use super::wire::SnapshotMeta;
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::storage::{GetEntriesContext, RaftState};
 use raft::{Error, Result, Storage, StorageError};
@@ -17,7 +17,8 @@ pub(super) struct EntryCache {
     entries: VecDeque<Entry>,
     bytes: u64,
     newest: SnapshotMeta,
-    /// A replica needs a snapshot that has it among the members, and that the cached entries continue.
+    /// Set when a follower needs a snapshot and the newest one does not serve: it does not list that follower as a
+    /// member, or the cached entries do not continue it.
     wanted: Cell<bool>,
 }
 
@@ -36,14 +37,14 @@ impl EntryCache {
         self.base.0 + self.entries.len() as u64
     }
 
-    /// Returns the entries behind `index`, unless some of them were dropped.
+    /// Returns the entries after `index`, unless some of them were dropped.
     pub(super) fn after(&self, index: u64) -> Option<impl Iterator<Item = &Entry>> {
         Some(self.entries.iter().skip(index.checked_sub(self.base.0)? as usize))
     }
 
-    /// Returns whether the entries behind `index` have more than so many bytes, or some of them were dropped.
+    /// Returns whether the entries after `index` have more than this many bytes, or some of them were dropped.
     pub(super) fn exceeds_after(&self, index: u64, bytes: u64) -> bool {
-        // The total is known, and spares most calls a pass over the entries.
+        // Compare the total first, which saves most calls a pass over the entries.
         self.after(index).is_none_or(|entries| self.bytes > bytes && entries.map(size).sum::<u64>() > bytes)
     }
 
@@ -166,7 +167,7 @@ impl Storage for EntryCache {
 mod tests {
     use super::*;
     use crate::protocol::replicated_log::engine::normal;
-    use crate::protocol::replicated_log::snapshot_meta::GroupConfig;
+    use crate::protocol::replicated_log::wire::GroupConfig;
 
     fn store(entries: u64) -> EntryCache {
         let conf = GroupConfig { voters: vec![1, 2], ..GroupConfig::default() };

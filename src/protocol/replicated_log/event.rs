@@ -108,7 +108,7 @@ impl Event for TornTail {
     const NAME: &'static str = "log_torn_tail";
 }
 
-/// The running replica has found a damaged file, and writes its files anew.
+/// The running replica has found a damaged file, and writes its files again.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct FileDamaged {
@@ -120,13 +120,13 @@ impl Event for FileDamaged {
     const NAME: &'static str = "log_file_damaged";
 }
 
-/// Whether the log lacks a majority of voters with room on their disks. Published at each change, and retained.
+/// Whether the log lacks a majority of voters with space on their disks. Published at each change, and retained.
 ///
 /// New data then waits for a compaction, or is refused. Reads and deletions go on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct DisksFull {
-    /// `false` once there is room again.
+    /// `false` once there is space again.
     pub are_full: bool,
 }
 

@@ -1,12 +1,13 @@
-//! The file `EXTENT` says how far the log was synced. Without it, a shortened log looks like a torn write.
+//! The file `EXTENT` records how far the log was synced. Without it, a log that has lost its end would look like a torn
+//! write.
 //!
 //! ```text
 //!   slot: [replica 8][group 8][segment 8][offset 8][last index 8][crc32c 4]     at the bytes 0 and 512
 //! ```
 //!
-//! One slot is written after each sync of the log, and before the acknowledgement. The file itself is synced at
-//! each start and about once a second, and the slots then change places. So the file may lag after a power cut, or
-//! after an older program has run, but it never overstates.
+//! One slot is written after each sync of the log, and before the acknowledgement. The file itself is synced at each
+//! start and about once a second, and writes then switch to the other slot. So the recorded end may lag after a power
+//! cut, or after an older program has run, but it is never ahead of the log.
 
 use super::record::WalPosition;
 use crate::component::DiskOp;
@@ -20,7 +21,7 @@ const SLOT_BYTES: usize = 44;
 const SECTOR_BYTES: usize = 512;
 /// Ticks between two syncs of the file: 1 s.
 const SYNC_TICKS: u32 = 40;
-/// A slow disk gets the time of so many writes between two syncs.
+/// On a slow disk, two syncs of the file are at least the duration of this many log writes apart.
 const WRITES_PER_SYNC: u32 = 20;
 
 /// The end of a log.
@@ -73,7 +74,7 @@ impl Extent {
         Extent { newest: Slot { replica, group: group.unwrap_or(0), ..Slot::default() }, ..Extent::default() }
     }
 
-    /// Returns an extent that only a log from `segment` on can reach.
+    /// Returns an extent that ends at the start of `segment`. A log without that segment then counts as damaged.
     pub(super) fn demanding(replica: u64, segment: u64) -> Self {
         let end = LogEnd { position: WalPosition { segment, offset: 0 }, last: 0 };
         Extent { newest: Slot { replica, group: 0, end }, ..Extent::default() }
@@ -106,7 +107,8 @@ impl Extent {
         Some(self.newest.end).filter(|end| *end != LogEnd::default())
     }
 
-    /// Returns whether the file must be written anew before its use. Only an end proves that its creation was durable.
+    /// Returns whether the file must be recreated before its use. Only a recorded end proves that its creation was
+    /// durable.
     pub(super) fn needs_creation(&self) -> bool {
         !self.is_whole || self.end().is_none()
     }

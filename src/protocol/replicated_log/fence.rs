@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The channel of fenced commands, from level 2 on. The body has the token, the real channel and the command.
 pub(super) const FENCED: Kind = Kind::of("replicated_log.fenced");
 
-/// Names one holding of a lock. A write with this token is refused once the holding has ended.
+/// Identifies one acquisition of a lock. A write with this token is refused once that holder has lost the lock.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub struct FencingToken {

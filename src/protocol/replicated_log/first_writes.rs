@@ -1,4 +1,5 @@
-//! The writes with which a replica begins: marks of its directory, perhaps its snapshot again, and then its log.
+//! The writes with which a replica starts: its marker files, a snapshot whose durability is uncertain, and then its
+//! log.
 
 use super::config::Config;
 use super::load_directory::snapshot_name;
@@ -6,13 +7,13 @@ use super::persist_queue::PersistQueue;
 use super::pieces::Pieces;
 use super::signal::Host;
 use super::snapshot::{self, Encoder};
-use super::snapshot_file::{SnapshotFile, remove_unfinished};
-use super::snapshot_meta::SnapshotMeta;
+use super::snapshots::{SnapshotFile, remove_unfinished};
 use super::wal::Start;
+use super::wire::SnapshotMeta;
 use crate::component::{Context, DiskDone, DiskOp, Token};
 use std::io::{self, ErrorKind};
 
-/// See the module. All but a large snapshot is performed at once, by the log.
+/// Collects these writes. The log submits them in one batch, except for a large snapshot, which is written beforehand.
 pub(super) struct FirstWrites {
     before_log: Vec<DiskOp>,
     start: Start,
@@ -65,7 +66,7 @@ impl FirstWrites {
     /// Continues after a disk operation.
     ///
     /// # Errors
-    /// The disk failed for another reason than lack of room.
+    /// The disk failed for another reason than lack of space.
     pub(super) fn disk_done(
         &mut self,
         token: Token,
@@ -73,7 +74,8 @@ impl FirstWrites {
         cx: &mut Context<'_, impl Host>,
     ) -> io::Result<()> {
         let Some((meta, state, _, mut steps)) = self.large.take_if(|large| large.2 == token) else { return Ok(()) };
-        // Without room for a second file, only a replacement can write an equal file in its place.
+        // There is no space for a temporary file beside the snapshot. Fall back to `DiskOp::Replace`, which can rewrite
+        // a file with equal content in place.
         if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::StorageFull) {
             self.before_log.insert(0, remove_unfinished());
             self.add_whole(&meta, state);

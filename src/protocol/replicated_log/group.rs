@@ -1,14 +1,13 @@
-//! The other replicas, as their hellos describe them. A new replica finds its group here.
+//! What this replica knows about the other replicas from their hellos, and how a new replica finds or founds its group.
 //!
-//! The hellos also show the peers with which this replica cannot work: those with another version, log or limits.
+//! Replicas exchange hellos on each new link. They also reveal incompatible peers: those with another version, another
+//! log or other limits.
 
 use super::config::Config;
-use super::level::{Limits, Rules, difference};
-use super::level_status::NodeVersion;
-use super::members::{GroupMember, HelloBody, InitialMembers, ReplicaHello};
+use super::level::{Limits, NodeVersion, Rules, difference};
+use super::marker_files::Names;
+use super::members::{GroupMember, HelloBody, InitialMembers, ReconfigRequest, ReplicaHello};
 use super::message::{LogMessage, Message, Position};
-use super::names::Names;
-use super::reconfiguration::ReconfigRequest;
 use super::signal::Host;
 use super::state::ReplicatedState;
 use super::witness::Witness;
@@ -22,16 +21,16 @@ const VERSION: u8 = 3;
 const VERSION_AT_LEVEL_1: u8 = 2;
 const PROGRAM: &str = env!("CARGO_PKG_VERSION");
 
-/// See the module.
+/// The peers of this replica, by their last hellos, and this replica's own hello.
 #[derive(Default)]
 pub(super) struct Group {
     /// The number of configured voters, if this node is one of them.
     configured_voters: Option<usize>,
     /// The only group that this replica may enter.
     wanted: Option<u64>,
-    /// See [`Group::awaits_order`].
+    /// See [`Group::awaits_operator`].
     has_named_no_group: bool,
-    /// A peer that has looked for this node, and its group. That stays true when the peer stops.
+    /// A peer that expects this node in an existing group, and that group. It is remembered after the peer has stopped.
     missed_by: Option<(NodeId, u64)>,
     own_name: String,
     level_min: u8,
@@ -70,7 +69,7 @@ fn is_configured(node: NodeId, cx: &Context<'_, impl Host>) -> bool {
 }
 
 /// The next step of a replica without a group.
-pub(super) enum Entrance {
+pub(super) enum BootstrapStep {
     /// Start as one of these initial members.
     Found(InitialMembers, Rules),
     /// Ask the leader of an existing group for admission.
@@ -108,8 +107,8 @@ impl Group {
     pub(super) fn introduce(&mut self, replica: u64, state: Option<&ReplicatedState>, cx: &mut Context<'_, impl Host>) {
         self.own = Some(self.describe(replica, state));
         for peer in cx.members().possible_voters() {
-            if self.misfit(peer.node).is_some() {
-                self.shut_out(peer.node);
+            if self.incompatibility(peer.node).is_some() {
+                self.drop_hello(peer.node);
             }
             self.greet(peer, cx);
         }
@@ -132,12 +131,13 @@ impl Group {
         &mut self.witness
     }
 
-    /// Returns whether each of these nodes has returned its mark of this replica, or holds no log that could have one.
-    pub(super) fn have_testified(&self, mut nodes: impl Iterator<Item = NodeId>) -> bool {
+    /// Returns whether each of these nodes has reported the [mark](super::witness) that it stores for this replica, or
+    /// has no log and so cannot have one.
+    pub(super) fn have_reported_marks(&self, mut nodes: impl Iterator<Item = NodeId>) -> bool {
         nodes.all(|node| self.witness.has_answered(node) || self.hello(node).is_some_and(|it| it.founders.is_none()))
     }
 
-    /// Notes that a copy looks for this node in `group`. It sends no hello, but its group exists.
+    /// Notes that a quarantined peer expects this node in `group`. Such a peer sends no hello, but its group exists.
     pub(super) fn meet_copy(&mut self, node: NodeId, group: u64) {
         self.missed_by = Some((node, group));
     }
@@ -181,7 +181,7 @@ impl Group {
 
     /// Records a peer's hello. Returns false if the hello is invalid.
     pub(super) fn meet(&mut self, from: Incarnation, hello: ReplicaHello, body: &[u8]) -> bool {
-        if hello.replica == 0 || !hello.founders.as_ref().is_none_or(InitialMembers::is_sound) {
+        if hello.replica == 0 || !hello.founders.as_ref().is_none_or(InitialMembers::is_valid) {
             return false;
         }
         let program = match (hello.version, postcard::take_from_bytes(body)) {
@@ -195,10 +195,10 @@ impl Group {
             }
             _ => return false,
         };
-        self.shut_out(from.node);
+        self.drop_hello(from.node);
         self.programs.insert(from.node, program);
         let is_unwanted = self.wanted.zip(hello.group()).is_some_and(|(wanted, group)| wanted != group);
-        if self.misfit(from.node).is_none() && !is_unwanted {
+        if self.incompatibility(from.node).is_none() && !is_unwanted {
             let group = hello.group().filter(|_| self.has_named_no_group);
             self.missed_by = group.map(|group| (from.node, group)).or(self.missed_by);
             self.incarnations.insert(hello.replica, from);
@@ -211,11 +211,11 @@ impl Group {
     pub(super) fn forget(&mut self, node: NodeId) -> Option<u64> {
         self.programs.remove(&node);
         self.witness.forget(node);
-        self.shut_out(node)
+        self.drop_hello(node)
     }
 
-    /// Without its hello, no message goes to a peer, and none is accepted from it.
-    fn shut_out(&mut self, node: NodeId) -> Option<u64> {
+    /// Forgets a peer's hello, and returns its replica. No message is then sent to that peer, or accepted from it.
+    fn drop_hello(&mut self, node: NodeId) -> Option<u64> {
         let replica = self.hellos.remove(&node)?.replica;
         self.incarnations.remove(&replica);
         Some(replica)
@@ -256,7 +256,7 @@ impl Group {
     ) {
         let Some(peer) = self.incarnation(replica) else { return };
         let is_replaced = !state.members.contains_key(&replica) && state.has_node(peer.node);
-        let body = self.witness.testimony_for(peer.node, replica, is_replaced.then_some(state.applied));
+        let body = self.witness.mark_report_for(peer.node, replica, is_replaced.then_some(state.applied));
         let message = Message(LogMessage::Position(state.founders.group(), position));
         cx.send_with(To::Incarnation(peer), Lane::Control, &message, &body);
     }
@@ -329,45 +329,47 @@ impl Group {
     ///
     /// Only one voter creates the group, because two voters might list different replicas. For example, a third voter
     /// may lose its disk and return as another replica. The nodes would then be in two groups forever.
-    pub(super) fn entrance(
+    pub(super) fn bootstrap_step(
         &self,
         replica: u64,
         is_joining: bool,
         limits: Limits,
         cx: &Context<'_, impl Host>,
-    ) -> Entrance {
+    ) -> BootstrapStep {
         let groups = || self.hellos.values().filter_map(|hello| hello.founders.as_ref());
         if let Some(founders) = groups().find(|founders| founders.has(replica)) {
             let rules = self.first_rules(founders.group()).cloned().unwrap_or(Rules::new(1, limits));
-            return Entrance::Found(founders.clone(), rules);
+            return BootstrapStep::Found(founders.clone(), rules);
         }
         if is_joining {
-            return Entrance::Wait;
+            return BootstrapStep::Wait;
         }
         if groups().next().is_some() {
-            return Entrance::Join;
+            return BootstrapStep::Join;
         }
         if self.wanted.is_some() || self.missed_by.is_some() {
-            return Entrance::Wait;
+            return BootstrapStep::Wait;
         }
         let met = || self.hellos.iter().filter(|(node, _)| is_configured(**node, cx));
         if self.configured_voters != Some(met().count() + 1) || met().any(|(node, _)| *node <= cx.me().node) {
-            return Entrance::Wait;
+            return BootstrapStep::Wait;
         }
         let others = met().map(|(node, hello)| GroupMember { replica: hello.replica, node: *node });
         let founders = InitialMembers::new(others.chain([GroupMember { replica, node: cx.me().node }]).collect());
         let level = met().filter_map(|(node, _)| self.program(*node)).map(|it| it.1).fold(self.level_max, u8::min);
-        Entrance::Found(founders, Rules::new(level, limits))
+        BootstrapStep::Found(founders, Rules::new(level, limits))
     }
 
-    /// Returns whether an empty replica must not enter the groups that it sees. It has named no peer and no group, and a
-    /// member that looks for it may have missed a removal or a move. It founds none either, because they may be right.
-    pub(super) fn awaits_order(&self) -> bool {
+    /// Returns whether this empty replica waits for an operator when it meets an existing group. It was configured with
+    /// neither peers nor a cluster id. It must not join, because a member that still lists it may have missed a removal
+    /// or a move. It must not found a group either, because that member may be right.
+    pub(super) fn awaits_operator(&self) -> bool {
         self.has_named_no_group
     }
 
-    /// Returns whether the founders of a new group may be the emptied members of an old one, whose other members have
-    /// joined them. Several founders in one zone are mostly an experiment on one machine, which should start at once.
+    /// Returns whether the founders of a new group should wait for [`Config::claim_wait`]. They may be wiped members of
+    /// an existing group, whose other members joined later and have yet to dial them. Several founders in one zone do
+    /// not wait: that is mostly an experiment on one machine.
     pub(super) fn may_be_missed(&self, founders: &InitialMembers) -> bool {
         let nodes = || founders.members().iter().map(|member| member.node);
         self.hellos.values().all(|hello| hello.founders.is_none()) && self.zones.count(nodes()) > 1
@@ -387,7 +389,7 @@ impl Group {
         members.find_map(|(node, _)| self.body(*node)?.first_rules.as_ref())
     }
 
-    /// Returns the changed settings of this node, `me`, that all voters have.
+    /// Returns those changed settings of this node, `me`, that all other voters have too.
     pub(super) fn common_changes(&self, state: &ReplicatedState, me: NodeId) -> Limits {
         let others = || state.conf.voters.iter().filter_map(|it| state.members.get(it)).filter(|node| **node != me);
         let is_common = |(name, value): &(&String, &u64)| {
@@ -396,7 +398,7 @@ impl Group {
         state.changed_settings().iter().filter(is_common).map(|(name, value)| (name.clone(), *value)).collect()
     }
 
-    /// Returns whether there are peers, and none has named this limit.
+    /// Returns whether there are peers, and none of them runs the service that has this limit.
     pub(super) fn all_lack(&self, limit: &str) -> bool {
         let lacks =
             |body: &HelloBody| body.limit_names.iter().all(|it| it != limit) && !body.settings.contains_key(limit);
@@ -414,7 +416,7 @@ impl Group {
     }
 
     /// Lists the peers of other groups, each with its group.
-    fn strangers(&self, state: &ReplicatedState) -> impl Iterator<Item = (NodeId, u64)> {
+    fn foreign_peers(&self, state: &ReplicatedState) -> impl Iterator<Item = (NodeId, u64)> {
         let groups = self.hellos.iter().filter_map(|(node, hello)| Some((*node, hello.group()?)));
         groups.filter(|(_, group)| *group != state.founders.group())
     }
@@ -437,14 +439,16 @@ impl Group {
         state.conf.voters.iter().filter_map(describe).collect()
     }
 
-    /// Returns why this replica must yield to its peers. Of two groups that meet, at most the larger one goes on.
+    /// Returns why this replica must disable itself: it has met a group with another log that is at least as large, or
+    /// half of the voters have other limits. Of two groups that meet, at most the larger one continues.
     pub(super) fn reason_to_yield(&self, state: &ReplicatedState, cx: &Context<'_, impl Host>) -> Option<String> {
         // A node that comes to join must not stop the group that it has found.
-        let is_guest = |node: NodeId| cx.members().get(node).is_some_and(|peer| peer.role == PeerRole::Joiner);
-        let strangers = || self.strangers(state).filter(|(_, group)| !state.succeeds(*group));
-        let rivals = || strangers().filter(|(node, _)| self.configured_voters.is_none() || !is_guest(*node));
+        let is_joiner = |node: NodeId| cx.members().get(node).is_some_and(|peer| peer.role == PeerRole::Joiner);
+        let foreign_peers = || self.foreign_peers(state).filter(|(_, group)| !state.succeeds(*group));
+        let rivals = || foreign_peers().filter(|(node, _)| self.configured_voters.is_none() || !is_joiner(*node));
         let present = 1 + self.hellos.values().filter(|hello| hello.group() == Some(state.founders.group())).count();
-        // During a start, the own members may connect last. Without a majority of them, this replica serves nothing.
+        // The other group must also have as many nodes here as a majority of this one, because during a start, the own
+        // members may connect last. Waiting is safe: without a majority, this replica serves nothing.
         let majority = state.conf.voters.len().min(self.configured_voters.unwrap_or(usize::MAX)) / 2 + 1;
         let outnumbers = |group: u64| rivals().filter(|(_, of)| *of == group).count() >= present.max(majority);
         if let Some((node, _)) = rivals().find(|(_, group)| outnumbers(*group)) {
@@ -461,11 +465,13 @@ impl Group {
         is_joining: bool,
         cx: &Context<'_, impl Host>,
     ) -> Vec<String> {
-        let unfit =
-            self.programs.keys().filter_map(|node| Some(format!("{} {}", name(*node, cx), self.misfit(*node)?)));
-        let mut conflicts: Vec<String> = unfit.collect();
+        let incompatible = self
+            .programs
+            .keys()
+            .filter_map(|node| Some(format!("{} {}", name(*node, cx), self.incompatibility(*node)?)));
+        let mut conflicts: Vec<String> = incompatible.collect();
         if let Some(state) = state {
-            conflicts.extend(self.strangers(state).map(|(node, group)| match state.succeeds(group) {
+            conflicts.extend(self.foreign_peers(state).map(|(node, group)| match state.succeeds(group) {
                 true => format!(
                     "{} still belongs to the cluster from before the recovery or restore, and is ignored: stop it, \
                      move its directory aside, and let it join again",
@@ -500,7 +506,7 @@ impl Group {
     }
 
     /// Returns why the program of a peer cannot work with this replica.
-    fn misfit(&self, node: NodeId) -> Option<String> {
+    fn incompatibility(&self, node: NodeId) -> Option<String> {
         let (version, level_max) = self.program(node)?;
         let (level, theirs) =
             (self.own.as_ref().map_or(1, |own| own.1.level), self.body(node).map_or(1, |it| it.level));
@@ -528,7 +534,7 @@ fn send_hello(
     cx: &mut Context<'_, impl Host>,
 ) {
     let mut bytes: Vec<u8> = postcard::to_vec(&(body, &body.limit_names, &body.zone)).unwrap_or_default();
-    // A peer of version 0.3.0 ignores a replica that tells a lower epoch than before.
+    // Append the epoch for peers of version 0.3.0, which ignore a replica that reports a lower epoch than before.
     if epoch > 0 {
         bytes.extend(postcard::to_vec(&BTreeMap::from([(hello.replica, epoch)])).unwrap_or_default());
     }

@@ -1,35 +1,38 @@
-//! The way of a proposal to the leader's engine, and the duties that only a leader has.
+//! Takes proposals to the leader's engine: forwards them from a follower, and batches them on the leader.
+//!
+//! Also holds the periodic duties of a leader, and publishes who leads.
 
 use super::engine::Engine;
 use super::entry::EntryHeader;
 use super::event::LogLeader;
 use super::group::Group;
-use super::leader_clock::LeaderClock;
 use super::level::{Limits, RULES, RuleChange};
 use super::message::{LogMessage, Message};
 use super::outcomes::PeriodClock;
-use super::proposal_batcher::ProposalBatcher;
 use super::proposals::Proposals;
 use super::signal::{Host, Timer};
 use super::state::ReplicatedState;
 use crate::base::id::{Incarnation, NodeId};
 use crate::base::time::Time;
 use crate::component::{Context, Lane, To};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-/// See the module.
+/// What a replica knows about the current leader, and its own queue of proposals while it leads.
 #[derive(Default)]
 pub(super) struct Leadership {
     batcher: ProposalBatcher,
     /// The newest time that a leader sent.
     clock: Option<LeaderClock>,
     periods: PeriodClock,
-    /// Whether a large proposal may be under way. A small one that overtook it would make the node send both again.
+    /// Whether a large proposal may be in flight on the data lane. Small ones then take that lane too: if one overtook
+    /// the large one, it would be skipped, and the node would resend both.
     is_on_data_lane: bool,
     /// The last published leader and its term.
     published: Option<(u64, u64)>,
     /// How many leaders were published.
     leaders: u64,
-    /// Whether this incarnation has proposed these commands of the log itself.
+    /// Whether this incarnation has proposed `EndFirstRelease`, and `AddLimits`.
     has_ended_first_release: bool,
     has_added_limits: bool,
     /// The changed settings that were proposed, and have not become limits yet.
@@ -71,7 +74,8 @@ impl Leadership {
         });
     }
 
-    /// The proposals of a node keep their order. So these entries precede every command that depends on them.
+    /// Queues the log's own rule changes in front of this node's proposals. A node's proposals are applied in order, so
+    /// each rule change precedes the commands that depend on it.
     fn propose_rules(&mut self, proposals: &mut Proposals, state: &ReplicatedState, peers: &Group, me: NodeId) {
         if state.is_undecided() && !std::mem::replace(&mut self.has_ended_first_release, true) {
             proposals.add_first(RULES, RuleChange::EndFirstRelease.encode());
@@ -110,7 +114,8 @@ impl Leadership {
         self.clock = Some(clock);
     }
 
-    /// Appends an entry for each period in which this replica led, while there are keys to be forgotten.
+    /// Appends an entry at the end of each period in which this replica led. These entries expire idempotency keys: see
+    /// [`super::outcomes`].
     pub(super) fn count_period(&mut self, engine: &Engine, state: &ReplicatedState, me: Incarnation, now: Time) {
         let has_ended = engine.leads() && self.periods.has_ended(engine.term(), state.rules().level, now);
         if has_ended && state.has_outcomes() && state.takes_writes() && !state.is_undecided() {
@@ -122,7 +127,7 @@ impl Leadership {
         self.leaders
     }
 
-    /// Returns whether the present leader and term were published.
+    /// Returns whether the current leader and term were published.
     pub(super) fn is_published(&self, engine: &Engine) -> bool {
         self.published == Some((engine.leader(), engine.term()))
     }
@@ -131,7 +136,7 @@ impl Leadership {
     pub(super) fn publish(&mut self, engine: &Engine, node: Option<NodeId>, cx: &mut Context<'_, impl Host>) -> bool {
         let (leader, term) = (engine.leader(), engine.term());
         let before = self.published.replace((leader, term));
-        // A new term without a leader is no news after a term without a leader.
+        // Several terms in a row without a leader are published only once.
         if before.is_some_and(|before| before.0 == leader && (leader == 0 || before.1 == term)) {
             return false;
         }
@@ -152,5 +157,173 @@ pub(super) fn send_clock(engine: &Engine, state: &ReplicatedState, peers: &Group
         for peer in peers.incarnations() {
             cx.send(To::Incarnation(peer), Lane::Control, &time);
         }
+    }
+}
+
+/// A batch of this size is proposed even while another batch is in flight.
+const ENOUGH_BYTES: usize = 128 << 10;
+/// Waiting time per expected entry. `WAIT_MAX` limits the total.
+const WAIT_EACH: Duration = Duration::from_micros(20);
+const WAIT_MAX: Duration = Duration::from_micros(500);
+/// Maximum bytes of waiting entries. Further entries are dropped, and their proposers resend them.
+const BYTES_MAX: usize = 64 << 20;
+
+/// Collects proposals on the leader while the previous batch is being committed.
+///
+/// A sync costs the same for one entry and for a hundred. So the leader passes one batch at a time to the
+/// engine. Proposals that arrive before its commit form the next batch.
+///
+/// After a commit, the callers wake up and propose again, at slightly different times. Without a wait, the
+/// callers would split into two alternating groups, each with its own sync. So a batch that lacks many expected
+/// proposals waits briefly, about as long as their callers need to wake up. A single caller never waits,
+/// and large entries are proposed immediately.
+#[derive(Default)]
+pub(super) struct ProposalBatcher {
+    term: u64,
+    entries: Vec<Vec<u8>>,
+    bytes: usize,
+    /// Number of entries in flight.
+    in_flight: u32,
+    /// Expected size of the next batch: the last batch plus the entries that arrived during its commit.
+    expected: u32,
+    wait: BatchWait,
+    duplicates: DuplicateFilter,
+}
+
+/// Whether the current batch has waited for others.
+#[derive(Default, PartialEq)]
+enum BatchWait {
+    #[default]
+    No,
+    Now,
+    Over,
+}
+
+impl ProposalBatcher {
+    /// Queues an entry, unless it is a large copy. Returns false unless this replica leads and the queue has space.
+    pub(super) fn add(&mut self, entry: Vec<u8>, engine: &Engine, state: &ReplicatedState) -> bool {
+        self.forget(engine);
+        let taken = engine.leads() && self.bytes + entry.len() <= BYTES_MAX;
+        if self.entries.is_empty() && state.applied == engine.last() {
+            // Everything is applied, so start again from the numbers in the state. The filter may have counted an entry
+            // that was then skipped.
+            self.duplicates = DuplicateFilter::default();
+        }
+        if taken && EntryHeader::id_of(&entry).is_none_or(|id| self.duplicates.admit(id, entry.len(), state.done(id.0)))
+        {
+            self.bytes += entry.len();
+            self.entries.push(entry);
+        }
+        taken
+    }
+
+    /// Proposes the waiting entries, unless a batch is in flight. If the result is a duration,
+    /// the caller must call [`ProposalBatcher::waited`] after that time.
+    pub(super) fn propose(&mut self, engine: &mut Engine) -> Option<Duration> {
+        self.forget(engine);
+        let is_committed = engine.commit() == engine.last();
+        if is_committed && self.in_flight > 0 {
+            self.expected = self.entries.len() as u32 + std::mem::take(&mut self.in_flight);
+        }
+        let enough = self.bytes >= ENOUGH_BYTES;
+        if self.entries.is_empty() || !is_committed && !enough {
+            return None;
+        }
+        let few = self.entries.len() * 8 < self.expected as usize * 7;
+        match self.wait {
+            BatchWait::No if few && !enough => {
+                self.wait = BatchWait::Now;
+                return Some(WAIT_MAX.min(WAIT_EACH * self.expected));
+            }
+            BatchWait::Now if few && !enough => return None,
+            _ => {}
+        }
+        // The engine refuses during a leadership transfer, or with too many uncommitted bytes.
+        if engine.propose(&self.entries) {
+            let in_flight = self.in_flight + self.entries.len() as u32;
+            let duplicates = std::mem::take(&mut self.duplicates);
+            *self = ProposalBatcher { term: self.term, in_flight, duplicates, ..ProposalBatcher::default() };
+        }
+        None
+    }
+
+    /// Ends the wait for more proposals.
+    pub(super) fn waited(&mut self) {
+        if self.wait == BatchWait::Now {
+            self.wait = BatchWait::Over;
+        }
+    }
+
+    /// Drops the entries of an earlier leadership. Their proposers resend them to the next leader.
+    fn forget(&mut self, engine: &Engine) {
+        if self.term != engine.term() || !engine.leads() {
+            *self = ProposalBatcher { term: engine.term(), ..ProposalBatcher::default() };
+        }
+    }
+}
+
+/// Smaller duplicates cost little, so they are appended. Applying skips them.
+const LARGE_BYTES: usize = 4096;
+
+/// Keeps duplicates of large proposals out of the leader's log. Proposers resend when the log is slow, and each
+/// duplicate would make it slower still and fill the disks.
+///
+/// Holds, for each node, the number up to which the leader has all its proposals without a gap.
+#[derive(Default)]
+pub(super) struct DuplicateFilter(BTreeMap<NodeId, (Incarnation, u64)>);
+
+impl DuplicateFilter {
+    /// Records a proposal, and returns whether the log needs it. `done` is the last applied number of its origin.
+    fn admit(&mut self, (origin, number): (Incarnation, u64), bytes: usize, done: u64) -> bool {
+        let known = self.0.entry(origin.node).or_insert((origin, done));
+        let last = if known.0 == origin { known.1.max(done) } else { done };
+        *known = (origin, last + u64::from(number == last + 1));
+        number > last || bytes < LARGE_BYTES
+    }
+}
+
+/// The newest clock reading that the leader has sent. It converts the deadlines of proposals to the leader's time.
+///
+/// A broken link can delay a proposal until its caller has given up, and a newer write has been applied. So the leader
+/// appends a proposal only before its deadline.
+///
+/// The monotonic clocks of two nodes cannot be compared. So the leader periodically sends its time to all members, and
+/// a proposer adds the time between that message's arrival and the deadline. The result is early by the message's
+/// latency and never late, provided that both clocks run at the same speed until the next message.
+pub(super) struct LeaderClock {
+    pub(super) leader: Incarnation,
+    /// In the leader's time.
+    pub(super) sent: Time,
+    /// In this node's time.
+    pub(super) received: Time,
+}
+
+impl LeaderClock {
+    /// This node's `deadline` in the leader's time.
+    pub(super) fn convert(&self, deadline: Time) -> Time {
+        self.sent + deadline.since(self.received)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deadline_is_never_later_in_the_leader_s_time() {
+        // The leader's clock is 50 ahead, and its message travelled for 7.
+        let clock = LeaderClock { leader: Incarnation::new(NodeId(1), 1), sent: Time(150), received: Time(107) };
+        assert_eq!(clock.convert(Time(200)), Time(243), "truly 250");
+        assert_eq!(clock.convert(Time(90)), Time(150), "over before the message arrived: over for the leader");
+    }
+
+    #[test]
+    fn a_large_proposal_is_taken_again_only_if_it_has_overtaken_another() {
+        let (mut copies, origin) = (
+            DuplicateFilter::default(),
+            Incarnation { node: NodeId(1), number: crate::base::id::IncarnationNumber(1) },
+        );
+        let admitted = [5, 6, 8, 6, 7, 8, 8].map(|number| copies.admit((origin, number), LARGE_BYTES, 5));
+        assert_eq!(admitted, [false, true, true, false, true, true, false]);
     }
 }

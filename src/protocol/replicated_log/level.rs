@@ -9,7 +9,7 @@
 //! of all levels, but writes only from [`LEVEL_MIN`] on. So no code outside `apply` and the loading of a directory needs to
 //! know the lower levels.
 
-use super::mix::mix;
+use super::mix;
 use crate::base::id::Kind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,22 +17,24 @@ use std::collections::BTreeMap;
 /// The highest cluster level that this program knows.
 pub const LEVEL_MAX: u8 = 4;
 /// The lowest cluster level at which this program writes, and the lowest that its peers must know. A cluster below it
-/// rises by itself: see [`super::automatic_raise`].
+/// rises by itself: see [`super::upgrade`].
 pub(super) const LEVEL_MIN: u8 = 3;
 /// The channel of [`RuleChange`], and the tag of the snapshot section with the [`Rules`].
 pub(super) const RULES: Kind = Kind::of("replicated_log.rules");
-/// Precedes the level of an entry. Entries of level 1 begin with a number, and postcard never pads a number like this.
+/// The prefix before the level of an entry. Entries of level 1 have none: they begin with a varint, and postcard never
+/// encodes one with this padding.
 const MARK: [u8; 2] = [0x80, 0];
 
 /// Values of [`StateMachine::limits`](super::StateMachine::limits), by name.
 pub(super) type Limits = BTreeMap<String, u64>;
 
-/// See the module.
+/// The cluster level and the limits. They are part of the replicated state.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(super) struct Rules {
     pub(super) level: u8,
     pub(super) limits: Limits,
-    /// The configured values that last became limits. So only a changed setting replaces an operator's value.
+    /// The configured values that last became limits. A node's configuration replaces a limit only if it differs from
+    /// these, so an unchanged one does not undo an operator's `SetLimits`.
     pub(super) settings: Limits,
 }
 
@@ -65,7 +67,8 @@ impl Rules {
                 if rules.level > self.level && members.all(|member| confirmed.contains(&member)) {
                     match self.level {
                         1 => *self = rules,
-                        // The entry takes each limit for a setting, so the real setting would undo an operator's value.
+                        // Take only the level. The entry's rules list each limit as a setting, so the nodes' real
+                        // settings would look changed, and would undo an operator's value.
                         _ => self.level = rules.level,
                     }
                 }
@@ -130,6 +133,50 @@ pub(super) fn take_mark(entry: &[u8]) -> (u8, usize) {
 /// Returns the first limit that has different values, with both values.
 pub(super) fn difference<'a>(one: &'a Limits, other: &Limits) -> Option<(&'a str, u64, u64)> {
     one.iter().find_map(|(name, value)| Some((name.as_str(), *value, *other.get(name).filter(|it| *it != value)?)))
+}
+
+/// The cluster level and the limits, as one node knows them.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LevelStatus {
+    /// The cluster level. `None` while the node is loading, joining or disabled.
+    pub level: Option<u8>,
+    /// The limits in force, such as `documents.bytes_max`. Limits with `bytes` in their name count bytes.
+    pub limits: BTreeMap<String, u64>,
+    /// The members of the replicated log.
+    pub nodes: Vec<NodeVersion>,
+    /// Why this node does not work with some of its peers. Each text names the peer and the remedy.
+    pub conflicts: Vec<String>,
+    /// Set while the recorded limits may be lower than those of the version that wrote the log. Data may then be
+    /// missing. The text names the remedy.
+    pub doubt: Option<String>,
+    /// Set while the cluster is below level 3, as an old release has left it. The level rises by itself, and writes wait
+    /// until then. The text names what stands in the way, such as a member that is down, and the remedy.
+    pub writes_wait: Option<String>,
+    /// Other things that an operator should read.
+    pub warnings: Vec<String>,
+    /// Set while this node's wall clock differs from the cluster's time by 5 s or more.
+    pub wrong_clock: Option<String>,
+    /// Set while a second cluster claims the place of this one. The text is also among the conflicts.
+    pub rival: Option<String>,
+}
+
+impl LevelStatus {
+    pub(super) fn texts(&self) -> impl Iterator<Item = &String> {
+        self.conflicts.iter().chain(&self.doubt).chain(&self.warnings)
+    }
+}
+
+/// The program that a member runs.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeVersion {
+    /// The name of the node, or its id if this node has never met it.
+    pub name: String,
+    /// The version of Nodewright. `None` if the node is not connected.
+    pub version: Option<String>,
+    /// The highest cluster level that the program knows. `None` as for `version`.
+    pub level_max: Option<u8>,
 }
 
 #[cfg(test)]

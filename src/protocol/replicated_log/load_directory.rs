@@ -9,25 +9,23 @@
 //! are rejected.
 
 use super::config::{Config, GroupSource};
+use super::engine::{DurableState, Engine};
 use super::event::LogLoading;
 use super::extent::{EXTENT, EXTENT_LEVEL, Extent, LogEnd};
-use super::folder_marks::{FORMAT, FolderMarks, LIMITS, format_level};
-use super::identity::{IDENTITY, read_identity};
-use super::loaded_state::LoadedState;
-use super::names::{NAMES, Names};
+use super::level::Limits;
+use super::marker_files::{DirectoryMarkers, FORMAT, IDENTITY, LIMITS, NAMES, Names, format_level, read_identity};
 use super::old_data::place::{PLACE, read_place};
-use super::read_errors::{ReadErrors, Reading};
-use super::recovery::{HEADER_BYTES, RecoveredLog, Recovery};
-use super::rivals::{ClusterFence, FENCE};
-use super::salvage::Salvage;
+use super::recovery::{HEADER_BYTES, RecoveredLog, Recovery, Salvage};
 use super::snapshot::{Decoder, is_newer};
-use super::snapshot_meta::SnapshotMeta;
-use super::state::SnapshotContent;
+use super::split_brain::{ClusterFence, FENCE};
+use super::state::{ReplicatedState, SnapshotContent, decode_change};
 use super::state_machine::LogId;
+use super::wire::{EntryKind, SnapshotMeta, WireEntry};
 use super::witness_file::{Record, WITNESS};
 use super::{MOVE_ASIDE, wal};
 use crate::base::id::NodeId;
-use crate::component::{DiskDone, DiskOp};
+use crate::component::{DiskDone, DiskOp, is_damage};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
 
@@ -35,10 +33,10 @@ use std::io;
 pub const SNAPSHOTS: &str = "snapshot";
 /// A snapshot under construction.
 pub(super) const UNFINISHED: &str = "snapshot/unfinished";
-/// Ends the second name of a snapshot: see [`super::leftovers`].
+/// The suffix of a snapshot's temporary name: see [`super::disk_space::InterruptedCompaction`].
 pub(super) const RENAMED: &str = ".renamed";
 
-/// Reading so many bytes takes long enough for a progress bar.
+/// Reading this many bytes takes long enough for a progress bar.
 const NOTICED_BYTES: u64 = 64 << 20;
 
 /// The file of a snapshot.
@@ -57,7 +55,7 @@ pub(super) struct DirectoryLoader {
     /// The first proof that synced data is lost. The snapshots are still read, because they name the group.
     damage: Option<String>,
     extent: Option<Extent>,
-    marks: FolderMarks,
+    markers: DirectoryMarkers,
     names: Names,
     fence: Option<ClusterFence>,
     witness: Option<Record>,
@@ -78,7 +76,7 @@ pub(super) struct DirectoryLoader {
     total_bytes: u64,
     /// The number and the size of the last segment.
     last_segment: Option<(u64, u64)>,
-    /// The position in the present file, and its content so far.
+    /// The position in the current file, and its content so far.
     offset: u64,
     segment: Vec<u8>,
     snapshot: Decoder,
@@ -110,7 +108,7 @@ enum LogFile {
     Snapshot(u64),
 }
 
-/// Who takes the bytes of the segments.
+/// The consumer of the segments' bytes.
 enum Segments {
     Unread,
     Recovering(Box<Recovery>),
@@ -141,7 +139,8 @@ pub(super) struct Damage {
 }
 
 impl Damage {
-    /// Returns whether nothing in the directory hints at a group. The extent may lag, but a snapshot precedes each entry.
+    /// Returns whether the replica has never had a group. The extent alone cannot prove that, because it may lag. But a
+    /// group's first snapshot is written before any of its entries.
     pub(super) fn is_blank(&self) -> bool {
         self.group.is_none() && !self.files.iter().any(|file| file.starts_with(SNAPSHOTS))
     }
@@ -160,9 +159,9 @@ pub(super) struct LoadedDirectory {
     pub(super) state: Option<LoadedState>,
     /// The indexes of the snapshot files.
     pub(super) snapshots: Vec<u64>,
-    /// Whether the last segment lacks the full size, as after a lack of room.
+    /// Whether the last segment lacks the full size, as after a lack of space.
     pub(super) ends_small: bool,
-    pub(super) marks: FolderMarks,
+    pub(super) markers: DirectoryMarkers,
     pub(super) names: Names,
     pub(super) fence: Option<ClusterFence>,
     pub(super) witness: Record,
@@ -190,7 +189,7 @@ impl DirectoryLoader {
             damage: None,
             extent: None,
             config: config.clone(),
-            marks: FolderMarks::default(),
+            markers: DirectoryMarkers::default(),
             names: Names::default(),
             fence: None,
             witness: None,
@@ -216,13 +215,15 @@ impl DirectoryLoader {
     /// # Errors
     /// Returns the disk errors that prove no damage.
     pub(super) fn done(&mut self, result: io::Result<DiskDone>) -> io::Result<LoadAction> {
-        // A failed sync only lets the extent lag. It must not keep a node with a full disk from its start.
+        // Ignore a failed sync of the extent. It only makes the extent lag, and must not stop a node with a full disk
+        // from starting.
         let result = if self.asked == LoadStep::ExtentSync { Ok(DiskDone::Ok) } else { result };
         let done = match self.errors.judge(result)? {
             Reading::Done(done) => Some(done),
             Reading::Missing => None,
             Reading::Again => return Ok(LoadAction::Ask(self.operation.clone())),
-            // An empty list and empty limits are valid. The checks of all other files notice what is missing.
+            // These results must not be treated as empty, because empty content is valid and the loss would go
+            // unnoticed. For all other files, later checks notice what is missing.
             Reading::Unreadable(error)
                 if matches!(
                     self.asked,
@@ -232,7 +233,8 @@ impl DirectoryLoader {
                 return Err(error);
             }
             Reading::Unreadable(_) => {
-                // An earlier segment may be obsolete. A later one may hold more than the extent knows.
+                // An unreadable segment before the synced end may be obsolete, and recovery will tell. One at or after
+                // that end is damage, because it may hold more than the extent records.
                 if let Some(LogFile::Header(number) | LogFile::Segment(number)) = self.files.last()
                     && self.synced().is_none_or(|end| end.position.segment <= *number)
                 {
@@ -248,7 +250,7 @@ impl DirectoryLoader {
         Ok(action)
     }
 
-    /// Takes what the disk has, or returns why the directory cannot be used.
+    /// Handles the result of the current step and chooses the next one, or returns why the directory cannot be used.
     fn step(&mut self, done: Option<DiskDone>) -> Result<LoadAction, String> {
         let bytes = match &done {
             Some(DiskDone::Read(bytes)) => Some(bytes.clone()),
@@ -256,7 +258,8 @@ impl DirectoryLoader {
         };
         let (step, operation) = match self.asked {
             LoadStep::Format => {
-                match bytes.map(|bytes| (self.marks.read_format(&bytes, self.config.level_max), format_level(&bytes))) {
+                match bytes.map(|bytes| (self.markers.read_format(&bytes, self.config.level_max), format_level(&bytes)))
+                {
                     Some((Err(why), None)) => self.damage = Some(why),
                     Some((result, _)) => result?,
                     None => {}
@@ -264,7 +267,7 @@ impl DirectoryLoader {
                 (LoadStep::Limits, read(LIMITS.into(), 0))
             }
             LoadStep::Limits => {
-                self.marks.read_limits(&bytes.unwrap_or_default())?;
+                self.markers.read_limits(&bytes.unwrap_or_default())?;
                 (LoadStep::Names, read(NAMES.into(), 0))
             }
             LoadStep::Names => {
@@ -306,7 +309,8 @@ impl DirectoryLoader {
                 if bytes.is_some() && self.extent.is_none() {
                     log::warn!(target: "nodewright::replicated_log", "{EXTENT} is damaged: check this disk");
                 }
-                // The last process may have ended before its sync. Each further restart would put that off again.
+                // Sync the extent now. The last process may have ended before it did, and a series of quick restarts
+                // would postpone the sync again and again.
                 match self.extent.is_some() && !self.config.only_reads() {
                     true => (LoadStep::ExtentSync, DiskOp::Sync { name: EXTENT.into() }),
                     false => (LoadStep::Logs, DiskOp::List { name: wal::DIR.into() }),
@@ -325,7 +329,8 @@ impl DirectoryLoader {
                 self.total_bytes = self.sizes.values().sum();
                 self.damage = self.damage.take().or_else(|| self.mismatch());
                 if self.damage.is_none() && self.files.is_empty() && self.own_extent().is_none() {
-                    // Nothing proves that this id has never voted.
+                    // Draw a new replica id. The directory is empty and has no extent, so nothing proves that the old
+                    // id has never voted.
                     self.replica = None;
                 }
                 return self.next();
@@ -339,7 +344,7 @@ impl DirectoryLoader {
         Ok(LoadAction::Ask(operation))
     }
 
-    /// Returns why the small files do not fit each other, or the list of the large ones.
+    /// Returns the damage if the marker files contradict each other, or the list of segments and snapshots.
     fn mismatch(&self) -> Option<String> {
         let used = self.extent.filter(|extent| extent.group().is_some() || extent.end().is_some());
         // A restored backup has only its snapshot.
@@ -350,7 +355,7 @@ impl DirectoryLoader {
             Some(format!("{IDENTITY} and {EXTENT} belong to different replicas"))
         } else {
             let needs_extent = has_log || self.replica.is_some() && self.files.is_empty();
-            (needs_extent && self.own_extent().is_none() && self.marks.level() >= EXTENT_LEVEL)
+            (needs_extent && self.own_extent().is_none() && self.markers.level() >= EXTENT_LEVEL)
                 .then(|| format!("{EXTENT} is missing or damaged, so the log may be incomplete"))
         }
     }
@@ -401,7 +406,7 @@ impl DirectoryLoader {
         if matches!(self.segments, Segments::Salvaging(_)) { 4096 } else { DiskOp::READ_BYTES_MAX }
     }
 
-    /// Takes the next bytes of the present file, or returns why the directory cannot be used.
+    /// Takes the next bytes of the current file, or returns why the directory cannot be used.
     fn file(&mut self, bytes: &wal::SegmentBytes) -> Result<(), String> {
         let (Some(&file), mut is_done) = (self.files.last(), (bytes.len() as u64) < self.read_bytes()) else {
             return Ok(());
@@ -424,7 +429,7 @@ impl DirectoryLoader {
             LogFile::Snapshot(index) => {
                 // If the log does not connect with a snapshot, it connects with no older one either.
                 let has_newer = self.whole.iter().any(|(meta, _)| meta.index > index);
-                if has_newer && self.marks.replay_from() != Some(index) {
+                if has_newer && self.markers.replay_from() != Some(index) {
                     is_done = true;
                 } else {
                     self.snapshot.push(bytes);
@@ -437,7 +442,7 @@ impl DirectoryLoader {
                         log::warn!(target: "nodewright::replicated_log", "{name} is damaged: check this disk");
                     }
                     self.whole.extend(whole);
-                    self.whole.sort_by_key(|(meta, _)| Some(meta.index) != self.marks.replay_from());
+                    self.whole.sort_by_key(|(meta, _)| Some(meta.index) != self.markers.replay_from());
                 }
             }
         }
@@ -462,11 +467,11 @@ impl DirectoryLoader {
             return Ok(());
         }
         let best = self.state.as_ref().map(LoadedState::meta).or(self.whole.first().map(|(meta, _)| meta.clone()));
-        let Some(best) = best.filter(|_| self.marks.replay_from().is_none()) else { return Ok(()) };
+        let Some(best) = best.filter(|_| self.markers.replay_from().is_none()) else { return Ok(()) };
         let old = recovery.old_entries(LogId { index: best.index, term: best.term }, self.config.snapshot_bytes);
         if self.state.is_none() && !old.is_empty() {
             let (meta, content) = self.whole.remove(0);
-            self.state = Some(LoadedState::restored(meta, content, self.marks.limits(), &self.config)?);
+            self.state = Some(LoadedState::restored(meta, content, self.markers.limits(), &self.config)?);
         }
         if let Some(state) = &mut self.state {
             state.advance(self.replica.unwrap_or(0), old)?;
@@ -475,7 +480,7 @@ impl DirectoryLoader {
         Ok(())
     }
 
-    /// Judges the directory after its last file.
+    /// Decides whether the directory is usable, after its last file was read.
     fn finish(&mut self) -> Result<LoadAction, String> {
         let metas = self.state.iter().map(LoadedState::meta).chain(self.whole.iter().map(|(meta, _)| meta.clone()));
         let mut metas: Vec<_> = metas.collect();
@@ -486,7 +491,7 @@ impl DirectoryLoader {
                 if let (None, Some(replica)) = (self.synced(), self.replica) {
                     self.extent = Some(Extent::demanding(replica, self.starts.keys().max().map_or(1, |last| last + 1)));
                 }
-                // The new segment must lie behind the recorded end, even if that end's segment is missing.
+                // The new segment must lie after the recorded end, even if that end's segment is missing.
                 let synced = self.synced().map(|end| end.position.segment);
                 Some(salvage.finish(self.starts.keys().copied().chain(synced).collect()))
             }
@@ -510,7 +515,7 @@ impl DirectoryLoader {
             state: self.state.take(),
             snapshots: std::mem::take(&mut self.snapshots),
             ends_small: self.last_segment.is_some_and(|(_, size)| size < self.config.segment_bytes),
-            marks: std::mem::take(&mut self.marks),
+            markers: std::mem::take(&mut self.markers),
             names: std::mem::take(&mut self.names),
             fence: self.fence.take(),
         })))
@@ -521,12 +526,12 @@ impl DirectoryLoader {
         if self.state.is_none()
             && let Some((meta, content)) = self.whole.drain(..).find(|(meta, _)| Some(meta) == chosen)
         {
-            self.state = Some(LoadedState::restored(meta, content, self.marks.limits(), &self.config)?);
+            self.state = Some(LoadedState::restored(meta, content, self.markers.limits(), &self.config)?);
         }
         Ok(())
     }
 
-    /// Chooses the way out for a directory that has lost synced data.
+    /// Chooses between salvage, automatic repair and refusal, for a directory that has lost synced data.
     fn damaged(&mut self, cause: String) -> Result<LoadAction, String> {
         self.restore(self.whole.first().map(|(meta, _)| meta.clone()).as_ref())?;
         let salvage = self.replica.zip(self.state.as_ref()).map(|(replica, state)| Salvage::new(replica, state.meta()));
@@ -540,7 +545,8 @@ impl DirectoryLoader {
             None => "restore a backup elsewhere",
         };
         let group = self.state.as_ref().map(|it| it.state.founders.group()).or_else(|| self.extent?.group());
-        // Without its group, the replica could give way to a stranger's data. An intact extent proves that it had none.
+        // An automatic repair needs the id of the group, or the replica could take the data of another cluster. An
+        // intact extent without an id proves that it had no group.
         if self.config.new_group.is_some() || group.is_none() && self.extent.is_none() {
             return Err(format!("the log is corrupt ({cause}). {MOVE_ASIDE}. Otherwise {last_resort}"));
         }
@@ -570,7 +576,8 @@ impl DirectoryLoader {
     }
 }
 
-/// Returns the operation that leaves a snapshot only its first name, if one is `listed` under its second.
+/// If the `listed` files include a snapshot under its temporary name, returns the operation that restores the regular
+/// name, or deletes a redundant file.
 fn undo_renaming(listed: Option<&DiskDone>) -> Option<DiskOp> {
     let Some(DiskDone::List(files)) = listed else { return None };
     let index: u64 = files.iter().find_map(|(name, _)| wal::number(name.strip_suffix(RENAMED)?))?;
@@ -582,6 +589,116 @@ fn undo_renaming(listed: Option<&DiskDone>) -> Option<DiskOp> {
 
 fn read(name: String, offset: u64) -> DiskOp {
     DiskOp::Read { name, offset, bytes: DiskOp::READ_BYTES_MAX }
+}
+
+/// The replicated state while its directory is being read.
+///
+/// The log after a snapshot can be half as large as the state. To save memory, its older committed entries are applied
+/// as soon as their segment is read, and then freed. To the rest of the replica, the result looks like a later
+/// snapshot.
+pub(super) struct LoadedState {
+    pub(super) state: ReplicatedState,
+    /// The snapshot that the state comes from.
+    pub(super) snapshot: SnapshotMeta,
+    /// The bytes of the state in that snapshot, unless they were too many to keep.
+    pub(super) stored: Option<Bytes>,
+    pub(super) stored_bytes: u64,
+    /// The term of the last applied entry.
+    term: u64,
+    /// Bytes of the entries that were applied after the snapshot.
+    pub(super) applied_bytes: u64,
+}
+
+impl LoadedState {
+    /// See [`ReplicatedState::restored`].
+    pub(super) fn restored(
+        snapshot: SnapshotMeta,
+        content: SnapshotContent,
+        limits: &Limits,
+        config: &Config,
+    ) -> Result<Self, String> {
+        let (stored, stored_bytes) = (content.whole(), content.length);
+        let state = ReplicatedState::restored(&snapshot, content, limits, config)?;
+        Ok(LoadedState { stored, stored_bytes, ..LoadedState::unsaved(state, snapshot) })
+    }
+
+    /// Wraps a state whose snapshot has yet to be written.
+    pub(super) fn unsaved(state: ReplicatedState, snapshot: SnapshotMeta) -> Self {
+        LoadedState { state, term: snapshot.term, snapshot, stored: None, stored_bytes: 0, applied_bytes: 0 }
+    }
+
+    /// Returns the metadata that a snapshot of the current state would have.
+    pub(super) fn meta(&self) -> SnapshotMeta {
+        SnapshotMeta { index: self.state.applied, term: self.term, conf: self.state.conf.clone() }
+    }
+
+    /// Applies the committed entries that follow the state.
+    ///
+    /// # Errors
+    /// This program cannot apply an entry.
+    pub(super) fn advance(&mut self, replica: u64, entries: &[WireEntry]) -> Result<(), String> {
+        // Leave entries of level 1 to the running replica. Their replay may have to choose between the results of two
+        // releases, or check the recorded limits.
+        if self.state.rules().level == 1 {
+            return Ok(());
+        }
+        for entry in entries {
+            match entry.kind {
+                EntryKind::Normal if entry.payload.is_empty() => self.state.applied = entry.index,
+                EntryKind::Normal => {
+                    _ = self.state.apply(LogId { index: entry.index, term: entry.term }, &entry.payload)?
+                }
+                EntryKind::Change => {
+                    // Only an engine knows which configuration a change gives.
+                    let hard = DurableState { term: self.term, vote: 0, commit: self.state.applied };
+                    let change = decode_change(entry, &self.state)?;
+                    let conf = Engine::new(replica, 0, hard, self.meta(), &[])
+                        .and_then(|mut engine| engine.apply_change(change.as_ref()));
+                    self.state.change(entry.index, change.as_ref(), conf.map_err(|fault| fault.to_string())?);
+                }
+            }
+            self.term = entry.term;
+            self.applied_bytes += entry.memory();
+        }
+        Ok(())
+    }
+}
+
+/// A file counts as damaged after this many I/O errors of one read.
+const READ_TRIES: u32 = 4;
+
+/// Counts the I/O errors of one read, to tell a bad sector from an error that says nothing about the data, such as a
+/// lack of permission, memory or file descriptors.
+#[derive(Default)]
+pub(super) struct ReadErrors(u32);
+
+/// What a read has shown about its file.
+pub(super) enum Reading<T> {
+    Done(T),
+    Missing,
+    /// The same read must be repeated.
+    Again,
+    Unreadable(io::Error),
+}
+
+impl ReadErrors {
+    /// Judges the result of a read.
+    ///
+    /// # Errors
+    /// The read has failed for a reason that says nothing about the file's data.
+    pub(super) fn judge<T>(&mut self, result: io::Result<T>) -> io::Result<Reading<T>> {
+        let tries = std::mem::take(&mut self.0) + 1;
+        match result {
+            Ok(done) => Ok(Reading::Done(done)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Reading::Missing),
+            Err(error) if !is_damage(&error) => Err(error),
+            Err(error) if tries == READ_TRIES => Ok(Reading::Unreadable(error)),
+            Err(_) => {
+                self.0 = tries;
+                Ok(Reading::Again)
+            }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -597,7 +714,7 @@ mod tests {
 
     #[test]
     fn trap_5_an_exchanged_and_a_damaged_directory_are_recognised() {
-        let identity = bytes(&super::super::identity::write_identity(IDENTITY, NodeId(1), 77));
+        let identity = bytes(&super::super::marker_files::write_identity(IDENTITY, NodeId(1), 77));
         let (mut mine, _) = DirectoryLoader::new(NodeId(1), &Config { level_max: 1, ..Config::default() });
         let (mut other, _) = DirectoryLoader::new(NodeId(2), &Config { level_max: 1, ..Config::default() });
         assert_eq!((mine.identity(&identity), mine.replica), (Ok(()), Some(77)));

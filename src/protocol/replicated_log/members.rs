@@ -5,8 +5,8 @@
 //! it has no vote until the members give it one, under its new id.
 
 use super::level::{Limits, Rules};
-use super::mix::mix;
-use super::snapshot_meta::{GroupConfig, SnapshotMeta};
+use super::mix;
+use super::wire::{GroupConfig, SnapshotMeta};
 use crate::base::id::NodeId;
 use crate::protocol::membership::{MemberSet, VoterEntry, VoterSet};
 use serde::{Deserialize, Serialize};
@@ -31,8 +31,8 @@ impl InitialMembers {
         InitialMembers(members)
     }
 
-    /// Returns the founder of a recovered or restored group. Nothing else reads its node, so that field holds the id of
-    /// a replaced group, where all versions keep it.
+    /// Returns the founder of a recovered or restored group. Nothing reads this founder's `node`, so that field carries
+    /// the id of the replaced group: all versions store and forward it unchanged.
     pub(super) fn of_successor(replica: u64, node: NodeId, replaces: Option<u64>) -> Self {
         InitialMembers(vec![GroupMember { replica, node: replaces.map_or(node, NodeId) }])
     }
@@ -62,9 +62,21 @@ impl InitialMembers {
     }
 
     /// Returns whether a list received from a peer is valid.
-    pub(super) fn is_sound(&self) -> bool {
-        self.meta().is_sound() && self.0.is_sorted()
+    pub(super) fn is_valid(&self) -> bool {
+        self.meta().is_valid() && self.0.is_sorted()
     }
+}
+
+/// A requested change of the group.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ReconfigRequest {
+    /// Adds this replica, and removes any other replica of the same node.
+    Join(GroupMember),
+    /// Removes this replica. The request names a replica, because its node may rejoin with a new replica
+    /// while the request is still being repeated.
+    Remove(u64),
+    /// Transfers the leadership to this node.
+    Lead(NodeId),
 }
 
 /// A change of the membership, an entry of the log.
@@ -150,7 +162,7 @@ pub(super) struct ReplicaHello {
     pub(super) founders: Option<InitialMembers>,
 }
 
-/// The body behind a [`ReplicaHello`]. New fields go behind it.
+/// The message body that follows a [`ReplicaHello`]. New fields are appended after its encoding.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct HelloBody {
     /// The version of the sender's program, and the highest level that it knows.
@@ -165,7 +177,7 @@ pub(super) struct HelloBody {
     /// The names of the limits of all its services. They follow the body, from version 0.3.0 on.
     #[serde(skip)]
     pub(super) limit_names: Vec<String>,
-    /// It follows those names.
+    /// The sender's zone. It is encoded after `limit_names`.
     #[serde(skip)]
     pub(super) zone: Option<String>,
 }
@@ -207,8 +219,8 @@ mod tests {
         let founders = InitialMembers::new(vec![member(21), member(13)]);
         assert_eq!(founders, InitialMembers::new(vec![member(13), member(21)]));
         assert_ne!(founders.group(), InitialMembers::new(vec![member(13), member(22)]).group());
-        assert!(founders.is_sound() && founders.has(13) && !founders.has(3));
-        assert!(!InitialMembers::new(vec![]).is_sound() && !InitialMembers::new(vec![member(5), member(5)]).is_sound());
-        assert!(!InitialMembers(vec![member(21), member(13)]).is_sound(), "two orders would be two groups");
+        assert!(founders.is_valid() && founders.has(13) && !founders.has(3));
+        assert!(!InitialMembers::new(vec![]).is_valid() && !InitialMembers::new(vec![member(5), member(5)]).is_valid());
+        assert!(!InitialMembers(vec![member(21), member(13)]).is_valid(), "two orders would be two groups");
     }
 }

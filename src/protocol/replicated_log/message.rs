@@ -1,8 +1,7 @@
 //! Messages between replicas, and the answers of a replica.
 
 use super::cluster_time::ClockReading;
-use super::members::{GroupMember, ReplicaHello};
-use super::reconfiguration::ReconfigRequest;
+use super::members::{GroupMember, ReconfigRequest, ReplicaHello};
 use super::wire::{Fingerprint, WireMessage};
 use crate::base::id::NodeId;
 use crate::base::time::Time;
@@ -27,8 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 ///   Removed(index)         <-                 from the leader, which sends a former member no entries
 ///   AskDate                ->  <-  Date       to each voter, every few seconds
 ///   Claim(..)              -><-               after each change, also between different groups
-///   Room(..)               ->                 after each change, and while the disk lacks room
-///   Standing(..)           ->  <-  Standing   from a directory in doubt, until it is judged
+///   Room(..)               ->                 after each change, and while the disk lacks space
+///   Standing(..)           ->  <-  Standing   from a quarantined directory, until its verdict
 /// ```
 ///
 /// The bodies of `Engine`, `Position` and `Standing` carry marks: see [`super::witness`].
@@ -43,6 +42,7 @@ pub(super) enum LogMessage {
     /// An entry for the group's leader; it is the body. The leader appends the entry only
     /// before the deadline, which is in the leader's time.
     Propose(u64, Option<Time>),
+    /// A request to change the members or the leader.
     Wish(u64, ReconfigRequest),
     Hash {
         group: u64,
@@ -51,7 +51,7 @@ pub(super) enum LogMessage {
     },
     /// The sender has no hello of the receiver, or one without a group that it could join.
     HelloRequest,
-    /// The time of the group's leader: see [`super::leader_clock`].
+    /// The time of the group's leader: see [`super::leadership`].
     Clock(u64, Time),
     Position(u64, Position),
     /// The histories of the sender and the receiver differ at this index.
@@ -71,11 +71,12 @@ pub(super) enum LogMessage {
     Standing(u64, Standing),
 }
 
-/// What a replica holds, for the judgement of a copy. See [`super::copy_verdict`].
+/// The log position and the membership of a replica, as needed for the verdict on a quarantined directory. See
+/// [`super::quarantine`].
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
 pub(super) struct Standing {
     pub(super) replica: u64,
-    /// Whether the replica is a copy that waits for its own judgement.
+    /// Whether the replica is in quarantine itself.
     pub(super) is_copy: bool,
     /// The term and the index of its last entry.
     pub(super) end: (u64, u64),
@@ -88,11 +89,11 @@ pub(super) struct Standing {
     /// The replicas that its later entries promote, and those that they remove.
     pub(super) coming: BTreeSet<u64>,
     pub(super) leaving: BTreeSet<u64>,
-    /// The [epoch](super::lineage::Lineage::begin_epoch) of each replica, as far as the sender tells it.
+    /// The [epoch](super::witness_file::Lineage::begin_epoch) of each replica, as far as the sender reports it.
     pub(super) moves: BTreeMap<u64, u64>,
 }
 
-/// The end of a replica's history. See [`super::histories`].
+/// The end of a replica's history. See [`super::divergence`].
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq)]
 pub(super) struct Position {
     pub(super) term: u64,
@@ -104,7 +105,7 @@ pub(super) struct Position {
     pub(super) state: Option<(u64, u64)>,
 }
 
-/// How far a replica is prepared for a higher level. See [`super::level_raise`].
+/// How far a replica is prepared for a higher level. See [`super::upgrade`].
 #[derive(Serialize, Deserialize, Clone, Copy)]
 pub(super) struct Readiness {
     pub(super) folder_level: u8,
@@ -161,7 +162,7 @@ pub struct QueryReply {
     pub reply: Bytes,
 }
 
-/// A replica's own view.
+/// The status of one replica, as it sees itself and its group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReplicaStatus {
     /// The id of its data directory.
@@ -188,12 +189,12 @@ pub struct ReplicaStatus {
     pub unusable: Option<String>,
 }
 
-/// The room on a disk. A greater value is worse.
+/// The free space on a disk. A greater value is worse.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) enum Room {
     #[default]
     Enough,
-    /// A compaction may make room, so new data waits.
+    /// A compaction may free space, so new data waits.
     Short,
     /// New data is refused.
     None,

@@ -43,119 +43,82 @@
 //! [`VoterSet`](crate::protocol::membership::VoterSet), with the entry's index as its version. Broadcast,
 //! membership and other components count majorities with this set. The set is part of the state and of snapshots.
 //!
+//! *Words.* The *engine* is raft-rs. A *group* is one Raft cluster, and its *founders* are its initial members. A
+//! *replica* is one data directory with its random id. The *cluster level* is the version of the rules by which entries
+//! are applied. A *round* is one `Ready` of the engine, or one run of a replica's periodic work.
+//!
 //! | file | content |
 //! |---|---|
+//! | `calls` `event` `config` `state_machine` | the interface: requests, events, settings, and the trait for state machines |
+//! | `fence` `visit` `pieces` | fenced commands; typed reads; incremental snapshots of large states |
 //! | `component` `signal` | the phases of a replica, and its inputs |
-//! | `load_directory` `identity` `loaded_state` `first_writes` | reading the directory at the start, and the first writes |
-//! | `group` `members` | hellos; founding and joining |
-//! | `rivals` | two clusters in one place |
-//! | `witness` `lineage` `witness_file` `probation` `copy_verdict` | a directory that was rolled back or copied: noticing it, and what becomes of it |
-//! | `cluster_time` `dates` | the date on which the voters agree, and the calls that need it |
-//! | `attendance` `roll_call` `last_change` `member_events` `names` | silent members; who answers now; when a removed voter may stop; events about the members; their names |
+//! | `replica` | the main loop, which connects the engine with the parts below |
+//! | `engine` `entry_cache` | the wrapper of raft-rs, and its storage in memory |
+//! | `callers` `proposals` `leadership` | a write: open requests, numbering and resending, batching on the leader |
+//! | `applier` `state` `outcomes` `back_pressure` | applying entries; the replicated state; idempotency keys; slow consumers of broadcasts |
+//! | `reads` `queries` `time_slice` | a read: its read index, its answer, and pauses for heartbeats |
+//! | `persist_queue` `wal` `record` `extent` | the log on disk, and the record of its synced end |
+//! | `snapshots` `snapshot` `snapshot_transfer` | snapshots: files, format and streams |
+//! | `load_directory` `recovery` `marker_files` `first_writes` | the start: reading the directory, and the first writes |
+//! | `group` `members` `reconfiguration` | hellos, founding and joining; the members; their changes |
+//! | `disk_space` `health` `repair` | full disks; detecting damage; replacing a damaged replica |
+//! | `witness` `witness_file` `quarantine` | a directory that was rolled back or copied: detecting it, and deciding its fate |
+//! | `divergence` `split_brain` | replicas whose histories differ; two clusters at the same addresses |
 //! | `new_group` `state_image` | recovery from one directory; backups |
-//! | `calls` `callers` `proposals` `broadcasts` `reads` `reconfiguration` | open requests of this node |
-//! | `replica` | connects the engine with the machines below |
-//! | `engine` `entry_cache` `pace` | wrapper of the consensus engine; its election timer |
-//! | `flow` `catch_ups` | followers on slow links: their window; the entries behind their snapshot |
-//! | `leadership` `leader_clock` `proposal_batcher` `copies` | the way of a proposal into the engine |
-//! | `persist_queue` `wal` `record` `recovery` | the log on disk |
-//! | `ballast` `leftovers` `room` `full_disk` | full disks: the way out, also after a crash; refusing new data; writing again |
-//! | `compactions` | a compaction that an operator asks for |
-//! | `condition` | the proof for the overview |
-//! | `extent` `pulse` `scrubber` `read_errors` `repair` `salvage` | lost data: noticing it, and the ways out |
-//! | `back_pressure` | slow consumers of broadcasts |
-//! | `snapshots` `snapshot` `snapshot_file` `snapshot_meta` `pieces` `fields` `state_reader` `snapshot_transfer` | snapshots: files, format and streams |
-//! | `applier` `queries` `state` `state_machine` `outcomes` `fence` `visit` | the replicated state |
-//! | `turn` | pauses in long work, so that heartbeats go out in time |
-//! | `histories` `state_hashes` | comparison of the replicas |
-//! | `level` `level_status` `folder_marks` | versions, the cluster level, and limits |
-//! | `old_data` | replaying a log of the first release; the file `PLACE` of version 0.3.0 |
-//! | `level_raise` `automatic_raise` `upgrade` | raising the level: the steps; for an old cluster; on request |
+//! | `level` `upgrade` | the cluster level and the limits; changing them |
+//! | `cluster_time` | the wall-clock time on which the voters agree |
 //! | `message` `wire` `entry` | wire formats |
+//! | `old_data` | replaying a log of the first release; the file `PLACE` of version 0.3.0 |
 //!
 //! Tests named `trap_N` cover known pitfalls of the consensus engine.
 
 mod applier;
-mod attendance;
-mod automatic_raise;
 mod back_pressure;
-mod ballast;
-mod broadcasts;
 mod callers;
 mod calls;
-mod catch_ups;
 mod cluster_time;
-mod compactions;
 mod component;
-mod condition;
 mod config;
-mod copies;
-mod copy_verdict;
-mod dates;
+mod disk_space;
+mod divergence;
 mod engine;
 mod entry;
 mod entry_cache;
 mod event;
 mod extent;
 mod fence;
-mod fields;
 mod first_writes;
-mod flow;
-mod folder_marks;
-mod full_disk;
 mod group;
-mod histories;
-mod identity;
-mod last_change;
-mod leader_clock;
+mod health;
 mod leadership;
-mod leftovers;
 mod level;
-mod level_raise;
-mod level_status;
-mod lineage;
 mod load_directory;
-mod loaded_state;
-mod member_events;
+mod marker_files;
 mod members;
 mod message;
-mod mix;
-mod names;
 mod new_group;
 mod old_data;
 mod outcomes;
-mod pace;
 mod persist_queue;
 mod pieces;
-mod probation;
-mod proposal_batcher;
 mod proposals;
-mod pulse;
+mod quarantine;
 mod queries;
-mod read_errors;
 mod reads;
 mod reconfiguration;
 mod record;
 mod recovery;
 mod repair;
 mod replica;
-mod rivals;
-mod roll_call;
-mod room;
-mod salvage;
-mod scrubber;
 mod signal;
 mod snapshot;
-mod snapshot_file;
-mod snapshot_meta;
 mod snapshot_transfer;
 mod snapshots;
+mod split_brain;
 mod state;
-mod state_hashes;
 mod state_image;
 mod state_machine;
-mod state_reader;
-mod turn;
+mod time_slice;
 mod upgrade;
 mod visit;
 mod wal;
@@ -178,19 +141,16 @@ pub use event::{
 };
 pub use extent::EXTENT;
 pub use fence::FencingToken;
-pub use fields::{FieldPlace, Fields};
-pub use folder_marks::{FORMAT, LIMITS, format_level};
-pub use identity::{IDENTITY, read_identity};
-pub use level::LEVEL_MAX;
-pub use level_status::{LevelStatus, NodeVersion};
+pub use level::{LEVEL_MAX, LevelStatus, NodeVersion};
 pub use load_directory::SNAPSHOTS;
+pub use marker_files::{FORMAT, IDENTITY, LIMITS, format_level, read_identity};
 pub use members::GroupMember;
 pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
 pub(crate) use outcomes::KEYED_TIMEOUT_MAX;
 pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX, NumberedKeys};
-pub use pieces::Pieces;
-pub use rivals::{ClusterFence, FENCE};
+pub use pieces::{FieldPlace, Fields, Pieces};
 pub use signal::Timer;
+pub use split_brain::{ClusterFence, FENCE};
 pub use state_image::{ImageHead, ImageReader, StateImage};
 pub use state_machine::{
     Allowance, LogId, MachineReader, Preparation, QueryJob, QueryOutcome, SnapshotWork, StateMachine, read_items,
@@ -213,3 +173,12 @@ const MEMBERS_MAX: usize = 256;
 pub const VOTERS_MAX: usize = 5;
 /// Indexes and terms at or above this limit are invalid.
 const INDEX_MAX: u64 = 1 << 60;
+
+/// Spreads the bits of a number (SplitMix64's finaliser). All hashes of the log use it, and replicas of all versions
+/// compare those hashes, so it must never change.
+fn mix(mut n: u64) -> u64 {
+    n = n.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    n = (n ^ (n >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    n = (n ^ (n >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    n ^ (n >> 31)
+}

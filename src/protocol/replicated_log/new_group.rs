@@ -4,23 +4,21 @@
 //! they may have been acknowledged. The result becomes the first snapshot of a group with one member and a new id.
 //! The members of the earlier group then hold a different log, so they exchange neither entries nor votes with it.
 //!
-//! One file decides: a start that finds the new snapshot drops the earlier log, as after a leader's snapshot.
+//! The change is atomic: a start that finds the new snapshot drops the earlier log, as after a leader's snapshot.
 
 use super::config::NewGroup;
 use super::engine::DurableState;
 use super::event::GroupFounded;
-use super::folder_marks::write_format;
-use super::load_directory::LoadedDirectory;
-use super::loaded_state::LoadedState;
+use super::load_directory::{LoadedDirectory, LoadedState};
+use super::marker_files::write_format;
 use super::members::{GroupMember, InitialMembers};
 use super::record::SegmentHeader;
 use super::recovery::RecoveredLog;
 use super::signal::Host;
-use super::snapshot_meta::SnapshotMeta;
 use super::state::{ReplicatedState, decode_change};
 use super::state_machine::LogId;
 use super::wal::Start;
-use super::wire::{EntryKind, WireEntry};
+use super::wire::{EntryKind, SnapshotMeta, WireEntry};
 use crate::component::{Context, DiskOp};
 
 /// Changes `loaded` to the directory of the new group. Returns the writes that must precede its snapshot.
@@ -43,7 +41,7 @@ pub(super) fn found(
         return Ok(Vec::new());
     }
     let (meta, LoadedState { mut state, .. }) = log.snapshot.take().zip(loaded.state.take()).ok_or(EMPTY)?;
-    let may_lack_limits = state.rules().limits != *loaded.marks.limits() || loaded.marks.replay_from().is_some();
+    let may_lack_limits = state.rules().limits != *loaded.markers.limits() || loaded.markers.replay_from().is_some();
     std::mem::take(&mut log.entries).iter().try_for_each(|entry| apply(&mut state, entry))?;
 
     let node = cx.me().node;
@@ -57,7 +55,8 @@ pub(super) fn found(
     let predecessor = state.founders.group();
     let founded =
         GroupFounded { predecessor, last, unconfirmed: last.saturating_sub(log.hard.commit), others, damage, lost };
-    // The group's id follows from its founders. No directory has this founder's id, so none can found the group again.
+    // The group's id is a hash of its founders. The founder gets a random id that no directory has, so no replica can
+    // found this group a second time.
     let founders = InitialMembers::of_successor(cx.rng().u64(1..), node, replaces);
     state.refound(founders, GroupMember { replica, node }, index.unwrap_or(0).max(state.applied + 2))?;
     if index.is_some() {
@@ -73,9 +72,9 @@ pub(super) fn found(
     begin_after(log, &meta);
     loaded.snapshots.push(meta.index);
     log.snapshot = Some(meta.clone());
-    let format = founded.damage.is_some().then(|| write_format(loaded.marks.level().max(state.reader_level())));
+    let format = founded.damage.is_some().then(|| write_format(loaded.markers.level().max(state.reader_level())));
     cx.publish(founded);
-    let guards = format.into_iter().chain(loaded.marks.adopt(&state)).collect();
+    let guards = format.into_iter().chain(loaded.markers.adopt(&state)).collect();
     loaded.state = Some(LoadedState::unsaved(state, meta));
     Ok(guards)
 }

@@ -17,7 +17,7 @@
 
 use super::entry::{IdempotencyKey, RequestKey};
 use super::level::LEVEL_MAX;
-use super::mix::mix;
+use super::mix;
 use super::state_machine::LogId;
 use crate::base::error::texts;
 use crate::base::time::Time;
@@ -47,7 +47,8 @@ const PERIODS: usize = 21;
 
 /// Scales the length of a period, or the size of the table. Both grow alike, so each level takes as many keys a second.
 const fn at_level(value: usize, level: u8) -> usize {
-    // A key must last for the promised 10 minutes, a retry's 5, and one more for its way to the leader.
+    // A key must last for the promised 10 minutes, plus 5 for the timeout of a retry, plus one for the retry to reach
+    // the leader.
     if level < 3 { value } else { value * 8 / 5 }
 }
 
@@ -97,7 +98,7 @@ impl NumberedKeys {
 pub(super) enum KeyRefusal {
     /// The key was used for another request.
     OtherRequest,
-    /// There is no room for one more key.
+    /// There is no space for one more key.
     Full,
     /// The lock of the request's token has ended.
     Fenced,
@@ -133,7 +134,7 @@ struct Period {
     hash: u64,
 }
 
-/// See [the module](self).
+/// The outcomes of recent requests, by idempotency key.
 #[derive(Clone)]
 pub(super) struct Outcomes {
     /// The oldest first; never empty. A snapshot shares them while new keys arrive.
@@ -251,7 +252,7 @@ impl Outcomes {
 /// Measures periods at the leader.
 #[derive(Default)]
 pub(super) struct PeriodClock {
-    /// The term in which this replica leads, and when the present period began.
+    /// The term in which this replica leads, and when the current period began.
     present: Option<(u64, Time)>,
 }
 

@@ -4,15 +4,14 @@ use super::config::Config;
 use super::engine::{DurableState, Engine};
 use super::event::LogVote;
 use super::extent::Extent;
-use super::full_disk::LastWrite;
 use super::record::WalRecord;
 use super::signal::Host;
-use super::wal::{DiskSubmit, Start, Wal};
+use super::wal::{DIR, DiskSubmit, Start, Wal};
 use super::wire::{WireEntry, WireMessage};
 use crate::base::time::Time;
 use crate::component::{Context, DiskDone, DiskOp, Token};
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 /// Ticks after which a write counts as stalled: 10 s.
@@ -37,7 +36,8 @@ pub(super) struct PersistQueue {
     write_began: Option<Time>,
     /// The number of finished writes, and their time.
     syncs: (u64, Duration),
-    /// What each write backs, with its number. The invariant must not rely on `waiting`, which it checks.
+    /// The promises (votes and entries) that each write makes durable, with its record number. Kept apart from
+    /// `waiting`, because the invariant checks that queue.
     #[cfg(feature = "lab")]
     backed: VecDeque<(u64, super::wire::Promise)>,
 }
@@ -138,7 +138,7 @@ impl PersistQueue {
         self.write_ticks.0.max(self.write_ticks.1)
     }
 
-    /// Returns whether a write waits for room.
+    /// Returns whether a write waits for space.
     pub(super) fn lacks_room(&self) -> bool {
         self.last_write.lacks_room()
     }
@@ -152,7 +152,7 @@ impl PersistQueue {
         self.wal.close_segment();
     }
 
-    /// Returns whether the disk is more than slow: it is full, or hangs.
+    /// Returns whether the disk is full or hangs.
     pub(super) fn is_stalled(&self) -> bool {
         self.last_write.lacks_room() || self.write_ticks.0 >= STALLED_TICKS
     }
@@ -205,7 +205,7 @@ impl PersistQueue {
         self.perform(cx, Wal::write);
     }
 
-    /// Repeats a write for which the disk had no room. Returns whether there was such a write.
+    /// Repeats a write for which the disk had no space. Returns whether there was such a write.
     pub(super) fn write_again(&mut self, cx: &mut Context<'_, impl Host>) -> bool {
         self.last_write.write_again(cx)
     }
@@ -213,7 +213,7 @@ impl PersistQueue {
     /// Handles the end of a disk operation. Returns its token if the operation has succeeded and is not the log's.
     ///
     /// # Errors
-    /// The disk failed for another reason than lack of room for the log.
+    /// The disk failed for another reason than lack of space for the log.
     pub(super) fn finished(
         &mut self,
         token: Token,
@@ -271,7 +271,7 @@ impl PersistQueue {
         self.wal.release();
     }
 
-    /// Starts a new log behind a leader's snapshot, which is durable now.
+    /// Starts a new log after a leader's snapshot, which is durable now.
     pub(super) fn restart(&mut self, index: u64, cx: &mut Context<'_, impl Host>) {
         self.perform(cx, |wal, disk| wal.restart(index, disk));
     }
@@ -286,5 +286,145 @@ impl PersistQueue {
     /// Deletes the segments that have no entries after `index`.
     pub(super) fn truncate(&mut self, index: u64, cx: &mut Context<'_, impl Host>) {
         self.wal.remove_through(index, &mut |op| cx.disk(op));
+    }
+}
+
+/// The last batch of disk operations of the log, kept so that it can be repeated while the disk is full.
+///
+/// Until it succeeds, nothing that depends on it is acknowledged. Reads continue, because the replica still has its
+/// state. A leader hands its leadership to a voter with free space. Any other disk error ends the node's incarnation.
+/// So does a sync that fails for lack of space, because the content of the file is unknown after it.
+#[derive(Default)]
+pub(super) struct LastWrite {
+    /// The operations of the batch. The log waits for the last one.
+    operations: Vec<(Token, DiskOp)>,
+    /// The token by which the log knows the last operation.
+    awaited: Option<Token>,
+    /// The disk had no space for one of the operations.
+    refused: bool,
+    /// All operations have ended without success: the batch is to be written again.
+    ended: bool,
+    /// The batch was written again before.
+    repeated: bool,
+}
+
+impl LastWrite {
+    /// Lets `write` submit a batch of disk operations, and remembers them. Returns whether there were any.
+    pub(super) fn perform(&mut self, cx: &mut Context<'_, impl Host>, write: impl FnOnce(DiskSubmit<'_>)) -> bool {
+        let mut operations = Vec::new();
+        write(&mut |operation| {
+            let token = cx.disk(operation.clone());
+            operations.push((token, operation));
+            token
+        });
+        let Some((token, _)) = operations.last() else { return false };
+        *self = LastWrite { awaited: Some(*token), operations, ..LastWrite::default() };
+        true
+    }
+
+    /// Ends a new batch with the operation that `confirm` makes from the number of its operations.
+    pub(super) fn confirm(&mut self, cx: &mut Context<'_, impl Host>, confirm: impl FnOnce(usize) -> DiskOp) {
+        let operation = confirm(self.operations.len());
+        self.operations.push((cx.disk(operation.clone()), operation));
+    }
+
+    /// Handles the end of an operation. Returns the token by which the log knows it. Returns `None` while the batch is
+    /// incomplete, or must be written again.
+    ///
+    /// # Errors
+    /// The disk failed for another reason than lack of space.
+    pub(super) fn finished<T>(&mut self, token: Token, result: io::Result<T>) -> io::Result<Option<Token>> {
+        let Some(at) = self.operations.iter().position(|(it, _)| *it == token) else {
+            return result.map(|_| Some(token));
+        };
+        let is_full = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::StorageFull);
+        match (&self.operations[at].1, result) {
+            // Continue without preallocation: the file then grows with each write, as long as there is space. A retry
+            // of the allocation would take the space that the reserve has just released, so a harmless read replaces it
+            // in the batch.
+            (DiskOp::Allocate { .. }, Err(_)) if is_full => self.operations[at].1 = DiskOp::List { name: DIR.into() },
+            (DiskOp::WriteAt { .. } | DiskOp::Replace { .. }, Err(_)) if is_full => self.refused = true,
+            // The file could not be created, so it cannot be synced either.
+            (_, Err(error)) if self.refused && error.kind() == ErrorKind::NotFound => {}
+            (_, other) => _ = other?,
+        }
+        let is_last = at + 1 == self.operations.len();
+        self.ended = is_last && self.refused;
+        Ok(if is_last && !self.refused { self.awaited } else { None })
+    }
+
+    /// Returns the bytes that the batch has allocated, once it has ended.
+    pub(super) fn allocated(&self) -> Option<u64> {
+        self.operations.iter().find_map(|(_, operation)| match operation {
+            DiskOp::Allocate { bytes, .. } => Some(*bytes),
+            _ => None,
+        })
+    }
+
+    /// Returns whether the batch waits for space.
+    pub(super) fn lacks_room(&self) -> bool {
+        self.refused
+    }
+
+    /// Writes the batch again if the disk had no space for it, and returns whether that is so.
+    pub(super) fn write_again(&mut self, cx: &mut Context<'_, impl Host>) -> bool {
+        let again = std::mem::take(&mut self.ended);
+        if again {
+            if !std::mem::replace(&mut self.repeated, true) {
+                log::error!(target: "nodewright::replicated_log", "the disk is full: writes wait until there is room");
+            }
+            self.refused = false;
+            for (token, operation) in &mut self.operations {
+                *token = cx.disk(operation.clone());
+            }
+        }
+        again
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written() -> LastWrite {
+        let name = || "log/1".to_string();
+        let operations = vec![
+            (Token(1), DiskOp::Allocate { name: name(), bytes: 100 }),
+            (Token(2), DiskOp::WriteAt { name: name(), offset: 0, bytes: "abc".into() }),
+            (Token(3), DiskOp::Sync { name: name() }),
+        ];
+        LastWrite { awaited: Some(Token(3)), operations, ..LastWrite::default() }
+    }
+
+    fn failed(kind: ErrorKind) -> io::Result<()> {
+        Err(kind.into())
+    }
+
+    #[test]
+    fn a_write_without_room_is_not_durable_although_its_sync_succeeds() {
+        let mut write = written();
+        assert_eq!(write.finished(Token(1), Ok(())).ok(), Some(None));
+        assert_eq!(write.finished(Token(2), failed(ErrorKind::StorageFull)).ok(), Some(None));
+        assert!(!write.ended, "its operations have not all ended");
+        assert_eq!(write.finished(Token(3), Ok(())).ok(), Some(None));
+        assert!(write.ended);
+        assert_eq!(write.finished(Token(9), Ok(())).ok(), Some(Some(Token(9))), "not of the log");
+    }
+
+    #[test]
+    fn the_last_free_bytes_are_used_although_no_segment_can_be_allocated() {
+        let mut write = written();
+        assert_eq!(write.finished(Token(1), failed(ErrorKind::StorageFull)).ok(), Some(None));
+        assert_eq!(write.finished(Token(2), Ok(())).ok(), Some(None));
+        assert_eq!(write.finished(Token(3), Ok(())).ok(), Some(Some(Token(3))));
+    }
+
+    #[test]
+    fn other_errors_are_errors() {
+        assert!(written().finished(Token(2), failed(ErrorKind::Other)).is_err());
+        assert!(written().finished(Token(3), failed(ErrorKind::StorageFull)).is_err(), "a failed sync");
+        assert!(written().finished(Token(3), failed(ErrorKind::NotFound)).is_err());
+        assert!(written().finished(Token(9), failed(ErrorKind::StorageFull)).is_err());
+        assert_eq!(written().finished(Token(3), Ok(())).ok(), Some(Some(Token(3))));
     }
 }

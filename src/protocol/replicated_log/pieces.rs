@@ -1,9 +1,11 @@
-//! The bytes of a snapshot as a list of pieces. So a large state needs no large allocation, is not moved while it
-//! grows, and can be freed piece by piece. A piece can also be encoded only when it is taken.
+//! Writes and reads the snapshot of a large state incrementally, so that it is never in memory as one block of bytes.
+//!
+//! [`Pieces`] collects the bytes for writing. [`FieldPlace`] and [`Fields`] decode them while they arrive.
 
-use crate::base::codec::{put_head, put_varint};
+use crate::base::codec::{ENDS_EARLY, Undecodable, put_head, put_varint, why_undecodable};
 use bytes::{Buf, Bytes};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -11,15 +13,17 @@ use std::sync::Arc;
 /// Copied bytes are collected in pieces of about this size.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// So many entries of a map are encoded at once.
+/// This many entries of a map are encoded at once.
 const RUN_ENTRIES: usize = 512;
 
-/// A sequence of bytes that grows at its end. As an [`io::Write`], it never fails.
+/// A sequence of bytes that grows at its end, stored as a list of pieces. So it needs no large allocation, is not moved
+/// while it grows, and can be freed piece by piece. A piece can also be encoded lazily, when it is taken. As an
+/// [`io::Write`], it never fails.
 #[derive(Clone, Default)]
 pub struct Pieces {
     closed: VecDeque<Piece>,
     closed_bytes: usize,
-    /// The bytes behind the closed pieces.
+    /// The bytes after the closed pieces.
     open: Vec<u8>,
 }
 
@@ -38,7 +42,8 @@ impl Piece {
             Piece::Later { length, encode } => {
                 let mut bytes = Vec::with_capacity(length);
                 encode(&mut bytes);
-                // The length of the section is written already. The file would have right checksums, and be unreadable.
+                // The length of the section is already written. With another length, the file would have valid
+                // checksums, but be unreadable.
                 assert_eq!(bytes.len(), length, "a piece of a snapshot has changed");
                 bytes.into()
             }
@@ -115,7 +120,7 @@ impl Pieces {
         }
     }
 
-    /// Appends `item` behind its length, as [`put_item`](crate::base::codec::put_item) does, without a copy.
+    /// Appends `item` prefixed with its length, as [`put_item`](crate::base::codec::put_item) does, without a copy.
     pub fn push_item(&mut self, item: Pieces) {
         self.put(|out| put_varint(out, item.len() as u64));
         self.append(item);
@@ -187,6 +192,96 @@ impl io::Write for Pieces {
     }
 }
 
+/// The position within a large postcard value that is read while its bytes arrive.
+///
+/// Postcard writes the fields of a struct one after the other, and a list or a map as its length and its elements. So a
+/// function that names the fields in their order can run again for each new part, and skip what it has already read.
+#[derive(Default)]
+pub struct FieldPlace {
+    /// The number of complete fields.
+    done: usize,
+    /// The missing elements of the next field, once its length is read.
+    left: Option<usize>,
+}
+
+/// One attempt to read the remaining fields of a value.
+pub struct Fields<'a, 'b> {
+    bytes: &'a mut &'b [u8],
+    place: &'a mut FieldPlace,
+    /// The number of fields that this attempt has named.
+    named: usize,
+}
+
+impl FieldPlace {
+    /// Continues to read a value from the front of `bytes`. Returns whether it is complete; the next value may then begin.
+    ///
+    /// # Errors
+    /// The bytes are invalid, or they are the last ones and the value is incomplete.
+    pub fn read(
+        &mut self,
+        bytes: &mut &[u8],
+        is_end: bool,
+        fields: impl FnOnce(&mut Fields<'_, '_>) -> Result<(), Undecodable>,
+    ) -> Result<bool, String> {
+        match fields(&mut Fields { bytes, place: self, named: 0 }) {
+            Err(ENDS_EARLY) if !is_end => return Ok(false),
+            outcome => outcome.map_err(why_undecodable)?,
+        }
+        *self = FieldPlace::default();
+        Ok(true)
+    }
+}
+
+impl Fields<'_, '_> {
+    /// Reads a short field.
+    pub fn value<T: DeserializeOwned>(&mut self, field: &mut T) -> Result<(), Undecodable> {
+        self.field(|it| it.take().map(|value| *field = value))
+    }
+
+    /// Reads a list, a set or a map, element by element.
+    pub fn elements<T: DeserializeOwned>(&mut self, mut add: impl FnMut(T)) -> Result<(), Undecodable> {
+        self.sequence(|it, _| it.take().map(&mut add).map(|()| 1))
+    }
+
+    /// Reads length-prefixed bytes, in parts.
+    pub fn bytes(&mut self, mut add: impl FnMut(&[u8])) -> Result<(), Undecodable> {
+        self.sequence(|it, left| {
+            let part = it.bytes.split_off(..left.min(it.bytes.len())).filter(|part| !part.is_empty());
+            part.inspect(|part| add(part)).map(<[u8]>::len).ok_or(ENDS_EARLY)
+        })
+    }
+
+    /// Reads a length, and calls `read` with the number of missing elements until it has read all of them.
+    fn sequence(
+        &mut self,
+        mut read: impl FnMut(&mut Self, usize) -> Result<usize, Undecodable>,
+    ) -> Result<(), Undecodable> {
+        self.field(|it| {
+            let mut left = it.place.left.map_or_else(|| it.take(), Ok)?;
+            while left > 0 {
+                it.place.left = Some(left);
+                left -= read(it, left)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn field(&mut self, read: impl FnOnce(&mut Self) -> Result<(), Undecodable>) -> Result<(), Undecodable> {
+        self.named += 1;
+        if self.named > self.place.done {
+            read(self)?;
+            *self.place = FieldPlace { done: self.named, left: None };
+        }
+        Ok(())
+    }
+
+    fn take<T: DeserializeOwned>(&mut self) -> Result<T, Undecodable> {
+        let (value, rest) = postcard::take_from_bytes(self.bytes)?;
+        *self.bytes = rest;
+        Ok(value)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -235,5 +330,33 @@ mod tests {
         all.take(13, &mut taken);
         assert_eq!((&taken[..], Arc::strong_count(&state)), (&b"<012345678901"[..], 2));
         assert_eq!(all.into_vec(), b"234567890123456789>");
+    }
+
+    type Value = (String, BTreeMap<u64, String>, Vec<u8>, Vec<u64>, u64);
+
+    fn read(bytes: &[u8], part_bytes: usize) -> Result<Value, String> {
+        let (mut value, mut place, mut read) = (Value::default(), FieldPlace::default(), 0);
+        for end in (0..bytes.len()).step_by(part_bytes).chain([bytes.len()]) {
+            let mut rest = &bytes[read..end];
+            let is_whole = place.read(&mut rest, end == bytes.len(), |fields| {
+                fields.value(&mut value.0)?;
+                fields.elements(|(key, text)| _ = value.1.insert(key, text))?;
+                fields.bytes(|part| value.2.extend(part))?;
+                fields.elements(|number| value.3.push(number))?;
+                fields.value(&mut value.4)
+            })?;
+            assert_eq!(is_whole, end == bytes.len());
+            read = end - rest.len();
+        }
+        Ok(value)
+    }
+
+    #[test]
+    fn a_value_is_the_same_in_parts_of_any_size_and_a_missing_end_is_an_error() {
+        let map = (0..200).map(|key| (key << 20, "x".repeat(key as usize % 7))).collect();
+        let value: Value = ("name".into(), map, (0..=255).collect(), Vec::new(), u64::MAX);
+        let bytes = postcard::to_vec(&value).unwrap();
+        [1, 2, 7, 300, bytes.len()].into_iter().for_each(|part| assert_eq!(read(&bytes, part), Ok(value.clone())));
+        assert!((0..bytes.len()).all(|end| read(&bytes[..end], 50).is_err()));
     }
 }

@@ -5,7 +5,7 @@
 //! stalls. A numbered proposal stays open until this replica applies it.
 //!
 //! Nobody waits for a proposal after its deadline, and the leader refuses to append it
-//! then ([`super::leader_clock`]). Its number is still needed, because proposals are
+//! then ([`super::leadership`]). Its number is still needed, because proposals are
 //! applied in the order of their numbers: an entry without an effect takes the number.
 //!
 //! A proposal whose caller has gone ends in the same way, before its next attempt. That caller may have written newer data
@@ -24,9 +24,10 @@ use std::time::Duration;
 
 /// Time without an outcome after which all open proposals are resent.
 const AGAIN_AFTER: Duration = Duration::from_millis(1000);
-/// That time doubles up to this many times. On a slow disk, the copies would only lengthen the wait.
+/// That time doubles with each resend, up to this many times. On a slow disk, the duplicates would only lengthen the
+/// wait.
 const DOUBLINGS_MAX: u32 = 2;
-/// Large proposals get that time for each so many bytes, because they may only be waiting for a slow link.
+/// Large proposals get that time once per this many bytes, because they may only be waiting for a slow link.
 const PATIENT_BYTES: u64 = 128 << 10;
 /// They get it at most this many times.
 const PATIENCE_MAX: u64 = 16;
@@ -45,7 +46,7 @@ pub(super) enum Proposer {
 }
 
 pub(super) struct Proposal {
-    pub(super) asker: Proposer,
+    pub(super) proposer: Proposer,
     pub(super) key: Option<RequestKey>,
     pub(super) channel: Kind,
     /// See [`EntryHeader::messages`].
@@ -56,14 +57,14 @@ pub(super) struct Proposal {
 impl Proposal {
     /// Until when the leader may append it; `None`: at any time.
     fn deadline(&self) -> Option<Time> {
-        match &self.asker {
+        match &self.proposer {
             Proposer::Call(reply, _) => Some(reply.deadline()),
             Proposer::Broadcast | Proposer::Gone => None,
         }
     }
 
     fn is_abandoned(&self) -> bool {
-        matches!(&self.asker, Proposer::Call(reply, _) if reply.is_abandoned())
+        matches!(&self.proposer, Proposer::Call(reply, _) if reply.is_abandoned())
     }
 }
 
@@ -73,14 +74,14 @@ pub(super) struct Proposals {
     waiting: VecDeque<Proposal>,
     /// Broadcasts that wait for a slow consumer, while there is one. Commands overtake them.
     held: Option<VecDeque<Proposal>>,
-    /// Commands that wait for room on the disks, and the later ones of their channels.
-    roomless: VecDeque<Proposal>,
-    /// Whether only the commands of the log itself get a number: see [`super::automatic_raise`].
+    /// Commands that wait for disk space, and the later commands of the same channels.
+    awaiting_space: VecDeque<Proposal>,
+    /// Whether only the commands of the log itself get a number: see [`super::upgrade`].
     holds_writes: bool,
-    /// The first has the number `first`.
+    /// The numbered proposals that have no outcome yet. The first one has the number `first`.
     open: VecDeque<Proposal>,
     first: u64,
-    /// Bytes of all commands. Broadcasts take none of their room: the requester's own window bounds them.
+    /// Bytes of all commands. Broadcasts are not counted: the requester's own window bounds them.
     bytes: u64,
     open_bytes: u64,
     /// How many of the open ones were sent to this leader in this term.
@@ -103,13 +104,13 @@ impl Proposals {
     /// Returns the broadcasts that have no outcome yet.
     pub(super) fn broadcasts(&self) -> impl Iterator<Item = &Proposal> {
         let all = self.open.iter().chain(&self.waiting).chain(self.held.iter().flatten());
-        all.filter(|it| matches!(it.asker, Proposer::Broadcast))
+        all.filter(|it| matches!(it.proposer, Proposer::Broadcast))
     }
 
     /// Queues a command. Returns false if the queue is full.
     #[must_use]
     pub(super) fn add(&mut self, proposal: Proposal, bytes_max: u64) -> bool {
-        debug_assert!(!matches!(proposal.asker, Proposer::Broadcast), "a broadcast takes no room of the commands");
+        debug_assert!(!matches!(proposal.proposer, Proposer::Broadcast), "a broadcast takes no room of the commands");
         if self.bytes + proposal.body.len() as u64 > bytes_max && self.bytes > 0 {
             self.refused += 1;
             return false;
@@ -129,7 +130,7 @@ impl Proposals {
         if let Some(mut held) = self.held.take_if(|_| !holds) {
             self.waiting.append(&mut held);
         } else if holds && self.held.is_none() {
-            let (held, commands) = self.waiting.drain(..).partition(|it| matches!(it.asker, Proposer::Broadcast));
+            let (held, commands) = self.waiting.drain(..).partition(|it| matches!(it.proposer, Proposer::Broadcast));
             (self.held, self.waiting) = (Some(held), commands);
         }
     }
@@ -144,7 +145,8 @@ impl Proposals {
         self.open.iter().chain(&self.waiting).any(|proposal| proposal.channel == RULES)
     }
 
-    /// Holds or removes the calls without a number that need more `room` than there is. Returns the removed ones.
+    /// Handles a lack of disk space for the commands that have no number yet: holds them back while space is short, and
+    /// removes them if there is none. Returns the callers of the removed ones.
     pub(super) fn screen(
         &mut self,
         room: Room,
@@ -152,19 +154,19 @@ impl Proposals {
         needs_room: impl Fn(&Proposal) -> bool,
     ) -> Vec<Reply<Propose>> {
         if room != Room::Short {
-            self.roomless.drain(..).rev().for_each(|proposal| self.waiting.push_front(proposal));
+            self.awaiting_space.drain(..).rev().for_each(|proposal| self.waiting.push_front(proposal));
         }
         if room == Room::Enough {
             return Vec::new();
         }
         for proposal in std::mem::take(&mut self.waiting) {
             // A deletion must not overtake the write that it deletes.
-            let is_behind = room == Room::Short && self.roomless.iter().any(|it| it.channel == proposal.channel);
+            let is_behind = room == Room::Short && self.awaiting_space.iter().any(|it| it.channel == proposal.channel);
             let must_wait = proposal.deadline().is_some() && (is_behind || needs_room(&proposal));
-            (if must_wait { &mut self.roomless } else { &mut self.waiting }).push_back(proposal);
+            (if must_wait { &mut self.awaiting_space } else { &mut self.waiting }).push_back(proposal);
         }
         let mut refused = Vec::new();
-        self.roomless.retain(|proposal| match &proposal.asker {
+        self.awaiting_space.retain(|proposal| match &proposal.proposer {
             Proposer::Call(reply, _) if room == Room::None || reply.deadline() <= now => {
                 self.bytes -= proposal.body.len() as u64;
                 refused.push(reply.clone());
@@ -183,7 +185,7 @@ impl Proposals {
     /// Queues a command of the log itself, before all proposals that have no number yet.
     pub(super) fn add_first(&mut self, channel: Kind, body: Bytes) {
         self.bytes += body.len() as u64;
-        self.waiting.push_front(Proposal { asker: Proposer::Gone, key: None, channel, messages: 0, body });
+        self.waiting.push_front(Proposal { proposer: Proposer::Gone, key: None, channel, messages: 0, body });
     }
 
     /// Returns the numbers of applied calls since the last call, by their rounded duration in microseconds.
@@ -196,7 +198,7 @@ impl Proposals {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.held() + self.roomless.len() + self.open.len()
+        self.waiting.len() + self.held() + self.awaiting_space.len() + self.open.len()
     }
 
     /// Returns the size of the proposals that have a number, and no outcome yet.
@@ -220,8 +222,8 @@ impl Proposals {
         if self.sent_to != Some(leader) || stuck {
             self.repeats = if self.sent_to == Some(leader) { DOUBLINGS_MAX.min(self.repeats + 1) } else { 0 };
             (self.sent_to, self.sent, self.moved_at) = (Some(leader), 0, now);
-            // After a pause of the process, the news of another leader can come before the next call of `overdue`. Nobody
-            // reads the answers.
+            // Do not resend proposals whose callers have gone. After a pause of the process, the new leader can be
+            // known before the next call of `overdue` has dropped them. Their replies need not be sent.
             self.give_up(Proposal::is_abandoned);
         }
         loop {
@@ -253,12 +255,12 @@ impl Proposals {
         }
     }
 
-    /// A planted bug: the calls of what was sent, as if it were done.
+    /// For the mutant `AckBeforeMajority`: takes the callers of all sent proposals, as if these were committed.
     pub(super) fn believe(&mut self) -> Vec<Reply<Propose>> {
         let sent = self.open.iter_mut().take(self.sent);
-        let calls = sent.filter(|it| matches!(it.asker, Proposer::Call(..)));
+        let calls = sent.filter(|it| matches!(it.proposer, Proposer::Call(..)));
         calls
-            .filter_map(|it| match std::mem::replace(&mut it.asker, Proposer::Gone) {
+            .filter_map(|it| match std::mem::replace(&mut it.proposer, Proposer::Gone) {
                 Proposer::Call(reply, _) => Some(reply),
                 _ => None,
             })
@@ -271,7 +273,7 @@ impl Proposals {
             return None;
         }
         let done = self.open.pop_front()?;
-        if let Proposer::Call(reply, timeout) = &done.asker {
+        if let Proposer::Call(reply, timeout) = &done.proposer {
             let micros = now.since(reply.deadline() - *timeout).as_micros() as u64;
             // Five significant bits limit the table to 1,000 rows, with an error below 7 %.
             let dropped_bits = micros.max(1).ilog2().saturating_sub(4);
@@ -281,7 +283,7 @@ impl Proposals {
         self.sent = self.sent.saturating_sub(1);
         (self.moved_at, self.repeats) = (now, 0);
         self.open_bytes -= done.body.len() as u64;
-        if !matches!(done.asker, Proposer::Broadcast) {
+        if !matches!(done.proposer, Proposer::Broadcast) {
             self.bytes -= done.body.len() as u64;
         }
         Some(done)
@@ -299,17 +301,18 @@ impl Proposals {
         done
     }
 
-    /// Handles an entry that the log has skipped. If it has overtaken its predecessor, all open proposals are resent.
-    /// A copy of an applied proposal must not cause that: the new copies would cause it again.
+    /// Handles an entry that was skipped when it was applied. If it had overtaken its predecessor, all open proposals
+    /// are resent. A duplicate of an applied proposal must not cause a resend, because the new duplicates would cause
+    /// another.
     pub(super) fn skipped(&mut self, number: u64) {
         if number >= self.first {
             self.sent = 0;
         }
     }
 
-    /// Calls whose deadline has passed or whose caller has gone: proposals that were never sent (`true`), and
-    /// proposals that the leader may have appended. When such a proposal is resent, an entry
-    /// without an effect takes the place of the proposal.
+    /// Gives up the calls whose deadline has passed or whose caller has gone. Returns each caller with its timeout, and
+    /// with `true` if the proposal was never sent. A proposal that was sent keeps its number, and is resent as an entry
+    /// without an effect.
     pub(super) fn overdue(&mut self, now: Time) -> Vec<(Reply<Propose>, Duration, bool)> {
         self.give_up(|proposal| proposal.is_abandoned() || proposal.deadline().is_some_and(|deadline| deadline <= now))
     }
@@ -317,7 +320,7 @@ impl Proposals {
     fn give_up(&mut self, is_over: impl Fn(&Proposal) -> bool) -> Vec<(Reply<Propose>, Duration, bool)> {
         let mut overdue = Vec::new();
         for proposal in self.open.iter_mut().filter(|proposal| is_over(proposal)) {
-            if let Proposer::Call(reply, timeout) = std::mem::replace(&mut proposal.asker, Proposer::Gone) {
+            if let Proposer::Call(reply, timeout) = std::mem::replace(&mut proposal.proposer, Proposer::Gone) {
                 overdue.push((reply, timeout, false));
                 let length = proposal.body.len() as u64;
                 (self.bytes, self.open_bytes) = (self.bytes - length, self.open_bytes - length);
@@ -327,7 +330,7 @@ impl Proposals {
         let bytes = &mut self.bytes;
         self.waiting.retain(|proposal| {
             let over = is_over(proposal);
-            if let (true, Proposer::Call(reply, timeout)) = (over, &proposal.asker) {
+            if let (true, Proposer::Call(reply, timeout)) = (over, &proposal.proposer) {
                 *bytes -= proposal.body.len() as u64;
                 overdue.push((reply.clone(), *timeout, true));
             }
@@ -347,8 +350,8 @@ mod tests {
 
     fn call(token: u64, deadline: u64) -> Proposal {
         let reply_to = ReplyTo { component: ReplyTo::USER, token: Token(token) };
-        let asker = Proposer::Call(Reply::new(reply_to, Time(deadline)), Duration::from_nanos(deadline));
-        Proposal { asker, key: None, channel: Kind(1), messages: 0, body: Bytes::from_static(b"ten bytes!") }
+        let proposer = Proposer::Call(Reply::new(reply_to, Time(deadline)), Duration::from_nanos(deadline));
+        Proposal { proposer, key: None, channel: Kind(1), messages: 0, body: Bytes::from_static(b"ten bytes!") }
     }
 
     fn numbers(proposals: &mut Proposals, leader: (u64, u64), now: u64, room: usize) -> Vec<u64> {
@@ -393,7 +396,7 @@ mod tests {
         assert!(proposals.add(call(2, 10), 100));
         let overdue: Vec<_> =
             proposals.overdue(Time(10)).into_iter().map(|(reply, _, not_done)| (reply, not_done)).collect();
-        let reply = |token| match call(token, 10).asker {
+        let reply = |token| match call(token, 10).proposer {
             Proposer::Call(reply, _) => reply,
             _ => unreachable!("it is a call"),
         };
@@ -405,7 +408,7 @@ mod tests {
     fn a_proposal_whose_caller_has_gone_is_not_tried_again() {
         let awaited = |token| {
             let (mut proposal, (_, caller)) = (call(token, 1 << 60), crate::component::answer_slot());
-            if let Proposer::Call(reply, _) = &mut proposal.asker {
+            if let Proposer::Call(reply, _) = &mut proposal.proposer {
                 *reply = reply.clone().awaited_by(caller.waiter());
             }
             (proposal, caller)

@@ -21,7 +21,7 @@ use super::reads::{Attempt, PendingRead, ReadRequest, Reads};
 use super::signal::{Host, JobEnd, Signal};
 use super::state::ReplicatedState;
 use super::state_machine::{Allowance, QueryJob, QueryOutcome};
-use super::turn::Turn;
+use super::time_slice::TimeSlice;
 use super::visit::Visitor;
 use crate::base::error::CallError;
 use crate::base::error::texts::NO_MACHINE;
@@ -59,7 +59,7 @@ impl Job {
 /// A queue with its workers.
 struct Lane {
     waiting: VecDeque<Job>,
-    /// A cancelled job keeps its place until its worker is free.
+    /// A cancelled job stays here until its worker has returned.
     running: BTreeMap<Token, Job>,
     running_max: usize,
 }
@@ -145,21 +145,21 @@ impl Queries {
         }
     }
 
-    /// Answers the reads whose index is applied, for one [`Turn`].
+    /// Answers the reads whose index is applied, for one [`TimeSlice`].
     pub(super) fn answer(&mut self, reads: &mut Reads, state: &ReplicatedState, cx: &mut Context<'_, impl Host>) {
         if state.is_undecided() {
             return;
         }
-        let mut turn: Option<Turn> = None;
+        let mut slice: Option<TimeSlice> = None;
         reads.answer(state.applied, |read| {
             if read.is_long && self.trials.waiting.len() >= TRIALS_WAITING_MAX {
                 return Attempt::NoRoom; // without planning the query again
             }
-            // The turn begins with its first read, so each turn makes progress.
-            match &turn {
-                Some(turn) if turn.pauses(cx) => return Attempt::Paused,
+            // The time slice begins with its first read, so each slice answers at least one.
+            match &slice {
+                Some(slice) if slice.pauses(cx) => return Attempt::Paused,
                 Some(_) => {}
-                None => turn = Some(Turn::of_reads(cx)),
+                None => slice = Some(TimeSlice::of_reads(cx)),
             }
             self.attempt(read, state, cx)
         });
@@ -186,7 +186,7 @@ impl Queries {
 
     /// Runs the user's closure `name`, and reports it if it is slow.
     fn timed<T>(&mut self, name: &'static str, run: impl FnOnce() -> T, cx: &Context<'_, impl Host>) -> T {
-        // `cx.now()` stands still during a run of inputs.
+        // `cx.now()` does not advance during a run of inputs.
         let began_ms = cx.wall_ms();
         let result = run();
         let took_ms = cx.wall_ms().saturating_sub(began_ms);

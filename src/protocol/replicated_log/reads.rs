@@ -22,7 +22,8 @@ use std::time::Duration;
 const READS_MAX: usize = 4096;
 /// Time after which an unanswered read is attempted again.
 const AGAIN_AFTER: Duration = Duration::from_millis(400);
-/// An attempt holds later reads back until it has this age. With a distant leader, they would wait too long.
+/// New reads wait for the answer to an open attempt only while it is younger than this. With a distant leader, they
+/// would otherwise wait too long.
 const HOLDS_FOR: Duration = Duration::from_millis(2);
 
 /// A query of a state machine, or a lookup of an idempotency key.
@@ -44,11 +45,11 @@ enum ReadStage {
 /// Result of an attempt to answer a read.
 pub(super) enum Attempt {
     Answered,
-    /// There is no answer in the present state.
+    /// There is no answer in the current state.
     NotYet,
     /// The query needs the worker pool, whose queue is full.
     NoRoom,
-    /// The log's turn is over, and the read was not looked at.
+    /// The log's time slice is over, and the read was not looked at.
     Paused,
 }
 
@@ -77,7 +78,7 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// Continues as the reads of this replica in this incarnation. Until then no attempt is made.
+    /// Sets the replica id and the nonce for the contexts. No attempt is made before this.
     pub(super) fn of(self, replica: u64, nonce: u64) -> Self {
         Reads { replica, nonce, ..self }
     }
@@ -136,7 +137,8 @@ impl Reads {
         })
     }
 
-    /// Returns the time after which held reads need their attempt; once for each hold.
+    /// If new reads wait for an open attempt, returns how long they may still wait, so that the caller sets a timer.
+    /// Returns each such time only once.
     pub(super) fn new_hold(&mut self, now: Time) -> Option<Duration> {
         let end = self.hold_end(now).filter(|end| *end != self.reported_hold)?;
         self.waiting.iter().find(|read| read.stage == ReadStage::Unasked)?;
@@ -179,7 +181,7 @@ impl Reads {
         }
     }
 
-    /// A planted bug: what waits for an index is answered at once.
+    /// For the mutant `LeaseRead`: gives the new reads this index, without asking a majority.
     pub(super) fn believe(&mut self, index: u64) {
         for read in &mut self.waiting {
             if read.stage == ReadStage::Unasked {
@@ -203,7 +205,7 @@ impl Reads {
             passed += usize::from(!is_paused);
             true
         });
-        // The next turn begins where this one has stopped. Otherwise, waiting watches could use up every turn.
+        // The next time slice begins where this one has stopped. Otherwise, waiting watches could use up every time slice.
         self.waiting.rotate_left(passed);
     }
 

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 const HEAD_BYTES: usize = 25;
 /// Longest payload.
-pub(super) const PAYLOAD_BYTES_MAX: usize = 64 << 20;
+const PAYLOAD_BYTES_MAX: usize = 64 << 20;
 /// Recovery searches for marks byte by byte, so they contain this distinctive pattern.
 const MARK: &[u8; 8] = b"\xF5NWMARK\xA9";
 
@@ -45,7 +45,7 @@ pub(super) struct SegmentHeader {
     /// The end of the log in the previous segment; later bytes in that segment are ignored.
     /// `None` if the log starts in this segment.
     pub(super) after: Option<WalPosition>,
-    /// The entry before the first of the log, if it begins here.
+    /// If the log begins in this segment: the index before its first entry.
     pub(super) base: u64,
 }
 
@@ -132,12 +132,12 @@ pub(super) fn farthest_mark(bytes: &Bytes, at: usize, replica: u64, segment: u64
     farthest
 }
 
-/// Returns where the first batch behind the offset `at` may begin.
+/// Returns where the first batch after the offset `at` may begin.
 pub(super) fn next_batch(bytes: &[u8], at: usize) -> Option<usize> {
     Some(at + 1 + find(bytes.get(at + 1 + HEAD_BYTES..)?, MARK)?)
 }
 
-/// Returns the offset behind the last byte that is not zero.
+/// Returns the offset after the last byte that is not zero.
 pub(super) fn used_length(mut bytes: &[u8]) -> usize {
     // A segment is allocated in advance, so it may end in megabytes of zeros.
     while let Some(before) = bytes.strip_suffix(&[0; 4096]) {

@@ -9,12 +9,10 @@
 
 use super::engine::DurableState;
 use super::extent::LogEnd;
-use super::record::{SegmentHeader, WalPosition, WalRecord, farthest_mark, take, used_length};
-use super::snapshot_meta::SnapshotMeta;
+use super::record::{SegmentHeader, WalPosition, WalRecord, farthest_mark, next_batch, take, used_length};
 use super::state_machine::LogId;
 use super::wal::{SegmentBytes, Start};
-use super::wire::WireEntry;
-
+use super::wire::{SnapshotMeta, WireEntry};
 use std::collections::BTreeMap;
 
 /// A replica's state as recovered from disk.
@@ -25,7 +23,7 @@ pub(super) struct RecoveredLog {
     pub(super) snapshot: Option<SnapshotMeta>,
     /// The entries after the snapshot.
     pub(super) entries: Vec<WireEntry>,
-    /// The position behind the last whole record.
+    /// The position after the last whole record.
     pub(super) end: WalPosition,
     /// Where the log continues.
     pub(super) start: Start,
@@ -69,12 +67,12 @@ struct Tail {
     bytes: SegmentBytes,
     /// Its entries and hard states.
     records: Vec<WalRecord>,
-    /// The offset behind its last valid record.
+    /// The offset after its last valid record.
     end: u64,
 }
 
 impl Tail {
-    /// Returns the offset behind the last byte that is not zero.
+    /// Returns the offset after the last byte that is not zero.
     fn used(&self) -> u64 {
         used_length(&self.bytes) as u64
     }
@@ -124,7 +122,8 @@ impl Recovery {
     /// Returns a description of the corruption.
     pub(super) fn read(&mut self, segment: u64, bytes: SegmentBytes) -> Result<(), String> {
         let place = self.chain.iter().position(|(other, _)| *other == segment);
-        // The header of the tail says more than the marks before it.
+        // Search for marks only in the last segment and outside the chain. For earlier segments, the last header proves
+        // more.
         if place.is_none_or(|at| at + 1 == self.chain.len()) {
             self.known = self.known.max(farthest_mark(&bytes, 0, self.replica, segment));
         }
@@ -158,7 +157,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// Returns the committed entries behind a state, without the newest `kept_bytes` of the log so far.
+    /// Returns the committed entries after a state, without the newest `kept_bytes` of the log so far.
     pub(super) fn old_entries(&self, after: LogId, kept_bytes: u64) -> &[WireEntry] {
         let (entries, mut newer) = (&self.log.entries, 0);
         if !self.log.follows(after.index, after.term) {
@@ -202,7 +201,7 @@ impl Recovery {
         let (snapshot, is_empty) = (connect(snapshots, &log)?, log.entries.is_empty());
         let (index, term) = snapshot.as_ref().map_or((0, 0), |meta| (meta.index, meta.term));
         if !log.follows(index, term) {
-            // the leader's snapshot took the place of this log
+            // A leader's snapshot has replaced this log, so begin a new one after it.
             let header = SegmentHeader { after: None, base: index };
             start = Start::Begin { segment: next, header, records: Vec::new() };
             log.entries.clear();
@@ -210,7 +209,7 @@ impl Recovery {
         }
         log.entries.retain(|entry| entry.index > index);
         let last = log.entries.last().map_or(index, |entry| entry.index);
-        // Without entries, nothing else shows whether a missing segment had some behind the snapshot.
+        // Without entries, nothing else shows whether a missing segment had some after the snapshot.
         if let Some((end, before)) = synced.zip(chain[0].1.after)
             && is_empty
             && end.position >= before
@@ -284,5 +283,82 @@ impl ReplayedLog {
     }
 }
 
+/// Collects what is left of a damaged log: the entries that follow a snapshot without a gap. It serves only to found a
+/// new group, because only an operator may accept the loss of the rest.
+pub(super) struct Salvage {
+    replica: u64,
+    snapshot: SnapshotMeta,
+    entries: Vec<WireEntry>,
+    hard: DurableState,
+    /// Set by a gap behind the snapshot. The lost records may have replaced entries, so later ones may not fit.
+    has_ended: bool,
+}
+
+impl Salvage {
+    pub(super) fn new(replica: u64, snapshot: SnapshotMeta) -> Self {
+        Salvage { replica, snapshot, entries: Vec::new(), hard: DurableState::default(), has_ended: false }
+    }
+
+    /// Reads a segment. The oldest segment comes first.
+    pub(super) fn read(&mut self, segment: u64, bytes: &SegmentBytes) {
+        let mut at = 0;
+        loop {
+            let Some((record, length)) = take(bytes, at, self.replica, segment) else {
+                // Skip a damaged batch while no entry after the snapshot has been seen: the snapshot may cover it.
+                let Some(next) = next_batch(bytes, at).filter(|_| self.entries.is_empty()) else { return };
+                at = next;
+                continue;
+            };
+            at += length;
+            match record {
+                WalRecord::Hard(hard) => self.hard = hard,
+                WalRecord::Entry(entry) if !self.has_ended => self.add(entry),
+                _ => {}
+            }
+        }
+    }
+
+    fn add(&mut self, entry: WireEntry) {
+        // A lower term belongs to a log that the snapshot has replaced.
+        match entry.index.checked_sub(self.snapshot.index + 1).filter(|_| entry.term >= self.snapshot.term) {
+            None => self.entries.clear(),
+            Some(before) if before > self.entries.len() as u64 => self.has_ended = true,
+            Some(before) => {
+                self.entries.truncate(before as usize);
+                self.entries.push(entry);
+            }
+        }
+    }
+
+    /// Returns a log that takes the place of the segments `dead`.
+    pub(super) fn finish(self, dead: Vec<u64>) -> RecoveredLog {
+        let Salvage { snapshot, entries, hard, .. } = self;
+        let hard = DurableState { commit: hard.commit.max(snapshot.index), ..hard };
+        RecoveredLog { hard, snapshot: Some(snapshot), entries, dead, ..RecoveredLog::empty() }
+    }
+}
+
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod salvage_tests {
+    use super::*;
+    use crate::protocol::replicated_log::engine::normal;
+    use crate::protocol::replicated_log::record::put;
+
+    #[test]
+    fn only_damage_behind_the_snapshot_costs_entries() {
+        for (damaged, left) in [(1, 3), (2, 3), (3, 0), (4, 1)] {
+            let mut bytes = Vec::new();
+            for index in 1..=5 {
+                put(&mut bytes, 7, 1, &WalRecord::Mark(WalPosition::default()));
+                put(&mut bytes, 7, 1, &WalRecord::Entry(normal(1, index, b"x")));
+                *bytes.last_mut().unwrap() ^= u8::from(index == damaged);
+            }
+            let mut salvage = Salvage::new(7, SnapshotMeta { index: 2, term: 1, ..SnapshotMeta::default() });
+            salvage.read(1, &bytes.into());
+            assert_eq!(salvage.finish(Vec::new()).entries.len(), left, "entry {damaged}");
+        }
+    }
+}

@@ -1,21 +1,20 @@
-//! Replaces a replica that has lost synced data, or that is a copy. It may have forgotten promises, so it must never
-//! vote again.
+//! Replaces a replica that has lost synced data, or that runs on an outdated copy, by a new replica on the same node.
+//! The old one may have forgotten votes or entries that it has acknowledged, so it must never vote again.
 //!
 //! ```text
 //!   ask the old group to add a new replica id -> its leader sends to that id -> move the files aside -> restart
 //! ```
 //!
-//! The leader's message proves that the others have committed the change without this node. Until then no file
-//! changes, because `cluster recover` may need them. No file is ever deleted.
+//! The leader's message proves that the others have committed the change without this node. Until then no file changes,
+//! because `cluster recover` may need them. No file is ever deleted.
 //!
-//! A new group needs all its voters. So a replica that is damaged before it has a group cannot wait for one. It moves its
-//! files aside once half of the voters say that they have no group either.
+//! A new group needs all its voters. So a replica that is damaged before it has a group cannot wait for one. It moves
+//! its files aside once half of the voters say that they have no group either.
 
 use super::extent::{EXTENT, Extent};
-use super::folder_marks::{FORMAT, LIMITS};
 use super::group::Group;
-use super::identity::{IDENTITY, write_identity};
 use super::load_directory::{Damage, SNAPSHOTS};
+use super::marker_files::{FORMAT, IDENTITY, LIMITS, write_identity};
 use super::signal::{Halt, Host};
 use super::{DAMAGED, NAME, wal};
 use crate::base::error::Fault;
@@ -23,7 +22,7 @@ use crate::component::{Context, DiskDone, DiskOp};
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 
-/// See the module.
+/// A repair in progress.
 pub(super) struct Repair {
     damage: Damage,
     /// The id of the new replica.
@@ -36,7 +35,8 @@ pub(super) struct Repair {
 
 impl Repair {
     pub(super) fn new(damage: Damage, cx: &mut Context<'_, impl Host>) -> Self {
-        // Otherwise a power cut could take the proof of the damage, and the next start would see a torn write.
+        // Sync the extent, which is the proof of the damage. If a power cut undid its last write, the next start would
+        // take the lost data for a torn write.
         cx.disk(DiskOp::Sync { name: EXTENT.into() });
         Repair { damage, replica: cx.rng().u64(1..), is_syncing: true, steps: None }
     }
@@ -76,7 +76,8 @@ impl Repair {
         if self.uses_disk() {
             return;
         }
-        // This comes first and the identity last. After a crash in between, their mismatch starts the repair again.
+        // Write `EXTENT` first and `IDENTITY` last. After a crash in between, they name different replicas, which
+        // starts the repair again.
         cx.disk(Extent::new(self.replica, group).create());
         let (aside, node) = (self.aside(), cx.me().node);
         let mut steps = VecDeque::new();

@@ -1,58 +1,44 @@
-//! A running replica: connects the consensus engine with the machines that write, send and apply.
+//! A running replica: connects the consensus engine with the parts that write, send and apply.
+//!
+//! [`Replica::run_until_idle`] is the main loop. The other methods pass inputs to these parts.
 
-use super::MOVE_ASIDE;
 use super::applier::Applier;
-use super::attendance::Attendance;
 use super::back_pressure::BackPressure;
-use super::ballast::{Ballast, Indexes};
 use super::callers::Callers;
 use super::calls::{CompactLog, LogFigures};
-use super::catch_ups::CatchUps;
-use super::compactions::Compactions;
-use super::condition;
 use super::config::Config;
-use super::engine::{DurableState, Engine, EngineReady};
+use super::disk_space::{DiskReserve, Indexes, InterruptedCompaction, ManualCompaction, VoterSpace};
+use super::divergence::{Histories, StateHashes};
+use super::engine::{DurableState, ElectionBackoff, Engine, EngineReady};
 use super::entry::EntryHeader;
 use super::event::{FileDamaged, LogApplied, SnapshotInstalled, StateDiverged, TornTail};
 use super::extent::Extent;
 use super::first_writes::FirstWrites;
-use super::folder_marks::{FolderMarks, write_format};
-use super::group::{Entrance, Group, name};
-use super::histories::Histories;
-use super::identity::{IDENTITY, write_identity};
-use super::last_change::LastChange;
-use super::leader_clock::LeaderClock;
-use super::leadership::{Leadership, send_clock};
-use super::leftovers::Leftovers;
-use super::level::{LEVEL_MIN, RULES, Rules, difference};
-use super::level_status::LevelStatus;
-use super::lineage::Mark;
-use super::load_directory::{LoadedDirectory, SNAPSHOTS, snapshot_name};
-use super::loaded_state::LoadedState;
-use super::members::{GroupMember, InitialMembers};
+use super::group::{BootstrapStep, Group, name};
+use super::health::{DiskProbe, NeededFile, Scrubber};
+use super::leadership::{LeaderClock, Leadership, send_clock};
+use super::level::{LEVEL_MIN, LevelStatus, RULES, Rules, difference};
+use super::load_directory::{LoadedDirectory, LoadedState, SNAPSHOTS, snapshot_name};
+use super::marker_files::{DirectoryMarkers, IDENTITY, Names, write_format, write_identity};
+use super::members::{GroupMember, InitialMembers, ReconfigRequest};
 use super::message::{LogMessage, Message, ProposalReply, Readiness, ReplicaStatus, Room, Standing};
-use super::names::Names;
-use super::new_group;
-use super::pace::Pace;
 use super::persist_queue::{PersistQueue, Round};
 use super::pieces::Pieces;
-use super::pulse::Pulse;
 use super::queries::Queries;
 use super::reads::Reads;
-use super::reconfiguration::{self, Backlog, ReconfigRequest, Reconfigurations};
+use super::reconfiguration::{self, Backlog, Reconfigurations};
+use super::reconfiguration::{LastChange, Liveness};
 use super::recovery::RecoveredLog;
-use super::room::Rooms;
-use super::scrubber::{NeededFile, Scrubber};
 use super::signal::{Halt, Host, JobEnd, Timer};
-use super::snapshot_meta::SnapshotMeta;
-use super::snapshot_transfer::{ReceivedSnapshot, SnapshotTransfers, TransferEnd, Unreadable};
+use super::snapshot_transfer::{CatchUps, ReceivedSnapshot, SnapshotTransfers, TransferEnd, Unreadable};
 use super::snapshots::{AfterSnapshot, DurableSnapshot, Snapshots};
 use super::state::ReplicatedState;
-use super::state_hashes::StateHashes;
-use super::turn::Turn;
+use super::time_slice::TimeSlice;
 use super::wal::Start;
-use super::wire::{EntryKind, WireEntry, WireMessage};
+use super::wire::{EntryKind, SnapshotMeta, WireEntry, WireMessage};
 use super::witness::OwnView;
+use super::witness_file::Mark;
+use super::{MOVE_ASIDE, health, new_group};
 use crate::base::error::Fault;
 use crate::base::id::{Incarnation, NodeId};
 use crate::component::{
@@ -61,10 +47,10 @@ use crate::component::{
 use bytes::Bytes;
 use std::io;
 
-/// Ticks between two rounds of repeated requests. Different from the ticks between two quorum checks, because the engine
-/// has just forgotten which replicas answered then.
+/// Ticks between two rounds of periodic work, such as repeated requests. It differs from the period of the engine's
+/// quorum check, which resets the record of active replicas: a round right after it would see none.
 pub(super) const TICKS_PER_ROUND: u64 = 17;
-/// Ticks after which writes are tried again for which the disk had no room: 1 s.
+/// Ticks after which writes are tried again for which the disk had no space: 1 s.
 const WRITE_AGAIN_TICKS: u64 = 40;
 /// The same for a snapshot: 10 s. A snapshot can be large, and every try writes as much of it as fits.
 const SNAPSHOT_AGAIN_TICKS: u64 = 400;
@@ -79,23 +65,23 @@ pub(super) struct Replica {
     log: PersistQueue,
     applier: Applier,
     pressure: BackPressure,
-    ballast: Ballast,
-    leftovers: Leftovers,
-    rooms: Rooms,
+    reserve: DiskReserve,
+    interrupted_compaction: InterruptedCompaction,
+    voter_space: VoterSpace,
     snapshots: Snapshots,
-    compactions: Compactions,
+    manual_compaction: ManualCompaction,
     transfers: SnapshotTransfers,
     catch_ups: CatchUps,
-    marks: FolderMarks,
+    markers: DirectoryMarkers,
     scrubber: Scrubber,
-    pulse: Pulse,
+    disk_probe: DiskProbe,
     histories: Histories,
     hashes: StateHashes,
     leadership: Leadership,
     backlog: Backlog,
     queries: Queries,
-    pace: Pace,
-    attendance: Attendance,
+    election_backoff: ElectionBackoff,
+    liveness: Liveness,
     names: Names,
     /// A leader whose state is at least as new has said that this replica is no member.
     is_removed: bool,
@@ -139,7 +125,7 @@ impl Replica {
         let (mut engine, mut applier, mut newest) = (None, Applier::new(config.clone()), 0);
         let (state_bytes, applied_bytes) =
             loaded.state.as_ref().map_or((0, 0), |it| (it.stored_bytes, it.applied_bytes));
-        let (mut marks, mut files) = (loaded.marks, loaded.snapshots);
+        let (mut markers, mut files) = (loaded.markers, loaded.snapshots);
         let begins_log = matches!(&start, Start::Begin { header, .. } if header.after.is_none());
         let mut first = FirstWrites::new(guards, start, dead);
         if let Some((meta, LoadedState { state, snapshot: file, stored, .. })) = snapshot.zip(loaded.state) {
@@ -149,15 +135,16 @@ impl Replica {
                 return Err(Halt::Removed);
             }
             newest = file.index;
-            if marks.replay_from() == Some(newest) {
+            if markers.replay_from() == Some(newest) {
                 // Later snapshots may come from a replay with other limits.
                 let later = files.extract_if(.., |index| *index > newest);
                 first.add(later.map(|index| DiskOp::Remove { name: snapshot_name(index) }));
                 first.add([DiskOp::SyncDir { name: SNAPSHOTS.into() }]);
             }
-            first.add(marks.start(&state, meta.index + entries.len() as u64));
-            // No other snapshot connects with the log. An earlier sync of this one's name may have failed.
-            // Entries prove that a sync has succeeded; a large file is worth that distinction.
+            first.add(markers.start(&state, meta.index + entries.len() as u64));
+            // If the log depends on this snapshot alone, write it again, because an earlier sync of its directory entry
+            // may have failed. A large snapshot is spared that if entries follow it, which prove that a sync has
+            // succeeded.
             let is_doubtful = files.len() == 1 && (stored.is_some() || entries.is_empty());
             if (is_doubtful || begins_log) && (stored.is_some() || meta == file) {
                 first.add_snapshot(file.clone(), encoded(stored, &state), config, cx);
@@ -173,10 +160,10 @@ impl Replica {
         if let Some(state) = applier.state() {
             log.set_group(state.founders.group());
         }
-        let mut ballast = Ballast::new(config);
+        let mut reserve = DiskReserve::new(config);
         if loaded.ends_small {
-            // The free space may be the room that the ballast has made. A whole segment would take it.
-            ballast.keep_segments_small(cx.now(), &mut log);
+            // The free space may come from a released reserve, and a segment of the full size would use it up.
+            reserve.keep_segments_small(cx.now(), &mut log);
         }
         *reads = std::mem::take(reads).of(id, seed);
         let replica = Replica {
@@ -187,23 +174,23 @@ impl Replica {
             log,
             applier,
             pressure: BackPressure::default(),
-            ballast,
-            leftovers: Leftovers::default(),
-            rooms: Rooms::default(),
+            reserve,
+            interrupted_compaction: InterruptedCompaction::default(),
+            voter_space: VoterSpace::default(),
             snapshots: Snapshots::new(config.clone(), newest, state_bytes, applied_bytes, files),
-            marks,
+            markers,
             scrubber: Scrubber::new(id, config),
-            pulse: Pulse::default(),
+            disk_probe: DiskProbe::default(),
             histories: Histories::default(),
             transfers: SnapshotTransfers::new(config.clone()),
             catch_ups: CatchUps::default(),
-            compactions: Compactions::default(),
+            manual_compaction: ManualCompaction::default(),
             hashes: StateHashes::default(),
             leadership: Leadership::default(),
             backlog: Backlog::default(),
             queries: Queries::new(config.scans_max),
-            pace: Pace::default(),
-            attendance: Attendance::default(),
+            election_backoff: ElectionBackoff::default(),
+            liveness: Liveness::default(),
             names: loaded.names,
             is_removed: false,
             arrived: None,
@@ -241,38 +228,40 @@ impl Replica {
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(), Halt> {
         if let (Some(engine), Some(state)) = (&self.engine, self.applier.state()) {
-            // The report leaves before the first message of the engine, so the peer compares before it follows.
+            // Send the position before the first Raft message, so that the peer checks for divergence before it
+            // follows.
             self.histories.greet(replicas, engine, state, peers, cx);
             self.has_new_hellos = true;
             return Ok(());
         }
-        match peers.entrance(self.id, self.engine.is_some(), self.config.limits(), cx) {
-            // A repaired directory is empty, but its cluster exists.
-            Entrance::Found(founders, _) if self.log.extent().group().is_some_and(|own| own != founders.group()) => {}
-            Entrance::Found(founders, _) if self.claim_ticks > 0 && peers.may_be_missed(&founders) => {}
-            Entrance::Found(founders, rules) => {
+        match peers.bootstrap_step(self.id, self.engine.is_some(), self.config.limits(), cx) {
+            // A repaired directory is empty, but its extent names an existing group. It must not found another one.
+            BootstrapStep::Found(founders, _)
+                if self.log.extent().group().is_some_and(|own| own != founders.group()) => {}
+            BootstrapStep::Found(founders, _) if self.claim_ticks > 0 && peers.may_be_missed(&founders) => {}
+            BootstrapStep::Found(founders, rules) => {
                 self.log.set_group(founders.group());
                 self.found(founders, rules, cx)?;
                 self.introduce(peers, cx);
             }
-            Entrance::Join if peers.awaits_order() && self.log.extent().group().is_none() => {}
-            Entrance::Join => {
+            BootstrapStep::Join if peers.awaits_operator() && self.log.extent().group().is_none() => {}
+            BootstrapStep::Join => {
                 self.engine = Some(Engine::new(self.id, self.seed, self.log.hard(), SnapshotMeta::default(), &[])?);
             }
-            Entrance::Wait => {}
+            BootstrapStep::Wait => {}
         }
         Ok(())
     }
 
     fn found(&mut self, founders: InitialMembers, rules: Rules, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
-        if !founders.is_sound() {
+        if !founders.is_valid() {
             return Err(Halt::Disabled("two nodes have the same data directory, or there are too many voters".into()));
         }
         let (meta, hard) = (founders.meta(), self.log.hard());
         let hard = DurableState { term: hard.term.max(meta.term), commit: meta.index, ..hard };
         let state = ReplicatedState::founded(founders, rules, &self.config);
         let bytes = (state.snapshot().0)();
-        self.snapshots.adopt(meta.clone(), bytes, AfterSnapshot::Begin, self.marks.adopt(&state), cx);
+        self.snapshots.adopt(meta.clone(), bytes, AfterSnapshot::Begin, self.markers.adopt(&state), cx);
         // After a crash, entries without the group's first snapshot would be a corrupt log.
         self.log.hold();
         self.engine = Some(Engine::new(self.id, self.seed, hard, meta, &[])?);
@@ -340,12 +329,13 @@ impl Replica {
             LogMessage::Clock(_, sent) => {
                 self.leadership.set_clock(LeaderClock { leader: from, sent, received: cx.now() });
             }
-            // The node of a replaced replica is still a member, and repairs itself.
+            // A replica with a rolled-back directory ignores its removal: its node is still a member, and repairs
+            // itself.
             LogMessage::Removed(..) if peers.witness().doubt().is_some() => {}
             // A leader that lags may not know yet that this replica was added.
             LogMessage::Removed(_, index) => self.is_removed |= self.state().is_some_and(|own| own.applied <= index),
             LogMessage::Behind(_, is_behind) => self.pressure.record(sender.replica, is_behind),
-            LogMessage::Room(_, room) => self.rooms.record(sender.replica, room),
+            LogMessage::Room(_, room) => self.voter_space.record(sender.replica, room),
             LogMessage::Hello(_)
             | LogMessage::HelloRequest
             | LogMessage::Prepared(..)
@@ -369,14 +359,14 @@ impl Replica {
         }
     }
 
-    /// Marks the directory with `level`, if one is given. Returns how far this replica is prepared, or `None` while it
-    /// cannot tell yet whether its limits are in doubt.
+    /// Writes `level` to `FORMAT`, if one is given. Returns how far this replica is prepared for a level raise, or
+    /// `None` while it cannot tell yet whether its recorded limits are right.
     pub(super) fn prepare(&mut self, level: Option<u8>, cx: &mut Context<'_, impl Host>) -> Option<Readiness> {
-        if self.marks.awaits_replay() {
+        if self.markers.awaits_replay() {
             return None;
         }
-        let folder_level = self.marks.mark(level.filter(|level| *level <= self.config.level_max), cx);
-        Some(Readiness { folder_level, doubts_limits: self.marks.doubt().is_some() })
+        let folder_level = self.markers.mark(level.filter(|level| *level <= self.config.level_max), cx);
+        Some(Readiness { folder_level, doubts_limits: self.markers.doubt().is_some() })
     }
 
     fn step(&mut self, message: &WireMessage) -> bool {
@@ -409,7 +399,7 @@ impl Replica {
         }
         // A new member of level 1 takes the limits of its group, not those of its configuration.
         let rules = self.state().map(ReplicatedState::first_rules).or(peers.first_rules(group));
-        let limits = rules.map_or(self.marks.limits(), |rules| &rules.limits);
+        let limits = rules.map_or(self.markers.limits(), |rules| &rules.limits);
         let arrived = LoadedState::restored(meta, content, limits, &self.config).map_err(Halt::Disabled)?;
         if arrived.state.founders.group() != group {
             return Ok(false);
@@ -435,7 +425,7 @@ impl Replica {
         self.histories.forget(replica);
         self.catch_ups.forget(replica);
         self.pressure.record(replica, false);
-        self.rooms.record(replica, Room::Enough);
+        self.voter_space.record(replica, Room::Enough);
         if let Some(engine) = &mut self.engine {
             engine.forget_progress(replica);
         }
@@ -451,8 +441,8 @@ impl Replica {
             self.snapshot_read(token, result, cx);
             return Ok(());
         }
-        if self.pulse.awaits(token) {
-            if self.pulse.finished(token, &result) {
+        if self.disk_probe.awaits(token) {
+            if self.disk_probe.finished(token, &result) {
                 self.scrubber.hurry();
             }
             return Ok(());
@@ -463,9 +453,9 @@ impl Replica {
             }
             return Ok(());
         }
-        let kept = self.marks.replay_from();
-        if self.leftovers.awaits(token) {
-            if let Some(index) = self.leftovers.finished(token, result)? {
+        let kept = self.markers.replay_from();
+        if self.interrupted_compaction.awaits(token) {
+            if let Some(index) = self.interrupted_compaction.finished(token, result)? {
                 self.snapshots.make_room(index, kept, &self.transfers, cx);
                 self.log.truncate(kept.unwrap_or(index), cx);
             }
@@ -473,15 +463,15 @@ impl Replica {
         }
         if self.snapshots.was_refused(token, &result, cx) {
             // A damaged snapshot cannot take the place of the older files.
-            let is_stuck = self.ballast.room() != Room::Enough && !self.snapshots.is_repairing();
+            let is_stuck = self.reserve.room() != Room::Enough && !self.snapshots.is_repairing();
             if is_stuck && !planted!(self.config.mutant, LeftoversKept) {
-                self.leftovers.renew(self.snapshots.newest(), cx);
+                self.interrupted_compaction.renew(self.snapshots.newest(), cx);
             }
             return Ok(());
         }
-        if !self.marks.finished(token, &result)
+        if !self.markers.finished(token, &result)
             && !self.names.finished(token)
-            && !self.ballast.finished(token, &result, &mut self.log, cx)
+            && !self.reserve.finished(token, &result, &mut self.log, cx)
             && let Some(token) = self.log.finished(token, result, cx)?
             && let Some(DurableSnapshot { meta, then, obsolete }) =
                 self.snapshots.performed(token, kept, &self.transfers, cx)
@@ -516,7 +506,7 @@ impl Replica {
         let name = file.name();
         log::error!(target: "nodewright::replicated_log", "{name} is damaged, and is written anew: check this disk");
         cx.publish(FileDamaged { name });
-        let level = self.marks.level().max(self.state().map_or(1, ReplicatedState::reader_level));
+        let level = self.markers.level().max(self.state().map_or(1, ReplicatedState::reader_level));
         self.snapshots.repair(match file {
             NeededFile::Format => Some(write_format(level)),
             NeededFile::Identity => Some(write_identity(IDENTITY, cx.me().node, self.id)),
@@ -562,7 +552,7 @@ impl Replica {
     }
 
     pub(super) fn compact(&mut self, reply: Reply<CompactLog>, cx: &mut Context<'_, impl Host>) {
-        self.compactions.add(reply, self.engine.as_ref().map_or(0, Engine::last), &mut self.log, cx);
+        self.manual_compaction.add(reply, self.engine.as_ref().map_or(0, Engine::last), &mut self.log, cx);
     }
 
     pub(super) fn consumed(&mut self, bytes: u64) {
@@ -591,14 +581,14 @@ impl Replica {
         }
         self.log.tick(cx);
         let sync_ticks = self.log.write_ticks();
-        peers.witness_mut().tick(sync_ticks, self.ballast.room() == Room::Enough && !self.log.lacks_room(), cx);
+        peers.witness_mut().tick(sync_ticks, self.reserve.room() == Room::Enough && !self.log.lacks_room(), cx);
         waits |= peers.witness().holds_replica();
         if self.snapshots.newest() > 0 && self.config.new_group.is_none() {
             self.scrubber.tick(self.log.wal(), self.snapshots.newest(), cx);
-            self.pulse.tick(cx);
+            self.disk_probe.tick(cx);
         }
         if let Some(engine) = self.engine.as_mut().filter(|engine| !waits || engine.leads())
-            && self.pace.ticks(engine, sync_ticks)
+            && self.election_backoff.ticks(engine, sync_ticks)
         {
             engine.tick();
         }
@@ -606,7 +596,7 @@ impl Replica {
             self.send_reconfigurations(&mut callers.reconfigurations, peers, cx);
             peers.request_hellos(ticks / TICKS_PER_ROUND, cx);
             if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
-                self.attendance.review(self.id, &self.config, state, engine, cx);
+                self.liveness.review(self.id, &self.config, state, engine, cx);
                 self.names.update(state.members.values().copied(), peers.own_name(), cx);
                 if engine.leads() && self.last_change.is_synced_on_majority() {
                     peers.tell_removed(state, cx);
@@ -622,19 +612,19 @@ impl Replica {
                 self.histories.compare(.., engine, state, peers, cx);
                 self.histories.count_round(engine);
                 self.pressure.count_round(state.founders.group(), peers, cx);
-                self.rooms.repeat(state, peers, cx);
+                self.voter_space.repeat(state, peers, cx);
                 self.catch_ups.review(engine, self.snapshots.catch_up_limit());
             }
         }
         if ticks.is_multiple_of(WRITE_AGAIN_TICKS) {
-            let (room, state) = (self.ballast.room(), self.state());
+            let (room, state) = (self.reserve.room(), self.state());
             let (log, snapshots) = (&self.log, &self.snapshots);
-            cx.publish(condition::proof(
+            cx.publish(health::proof(
                 (room, &self.config),
                 log,
                 snapshots,
                 &self.scrubber,
-                &self.pulse,
+                &self.disk_probe,
                 &self.catch_ups,
                 state,
             ));
@@ -646,8 +636,9 @@ impl Replica {
             && self.log.write_again(cx)
             && let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state())
         {
-            // A voter without room could not even store its own vote.
-            reconfiguration::hand_over(|id| id != self.id && !self.rooms.peer_lacks_room(id), state, engine);
+            // The disk is full, so pass on the leadership. Skip voters whose disks are full too: they could not even
+            // store their own vote.
+            reconfiguration::hand_over(|id| id != self.id && !self.voter_space.peer_lacks_room(id), state, engine);
         }
         Ok(())
     }
@@ -677,7 +668,7 @@ impl Replica {
 
     fn reconfigure(&mut self, request: &ReconfigRequest) {
         if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
-            if planted!(self.config.mutant, NoRollCall) {
+            if planted!(self.config.mutant, NoQuorumProbe) {
                 return reconfiguration::perform(request, self.id, state, engine);
             }
             self.backlog.offer(*request, self.id, state, engine);
@@ -700,7 +691,7 @@ impl Replica {
         callers: &mut Callers,
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(), Halt> {
-        let (mut moved, mut turn) = (true, None);
+        let (mut moved, mut slice) = (true, None);
         while std::mem::take(&mut moved) {
             self.ask_leader(peers, callers, cx);
             while let Some(engine) = &mut self.engine
@@ -711,19 +702,20 @@ impl Replica {
             }
             moved |= self.engine.as_mut().is_some_and(|engine| self.log.release(engine, &mut self.outgoing, cx));
             peers.witness_mut().synced(self.log.wal().synced());
-            // The followers then apply at the same time as their leader. Otherwise they would miss it while it works, and
-            // the next write would wait for one after the other.
+            // Before slow entries, send the new commit index, so that the followers apply them at the same time.
+            // Otherwise they would miss heartbeats while the leader works, and the next write would wait first for the
+            // leader and then for them.
             if self.applier.may_be_slow() && self.is_steady() {
                 self.send(peers, cx)?;
                 self.log.write(cx);
                 cx.perform_effects();
             }
-            moved |= self.apply(&mut turn, peers, callers, cx)?;
+            moved |= self.apply(&mut slice, peers, callers, cx)?;
             if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
                 moved |= self.backlog.resume(self.id, peers.zones(), state, engine);
             }
         }
-        // The engine has ignored a snapshot that is still here.
+        // A received snapshot that the engine has not installed by now was ignored. Free it.
         self.arrived = None;
         self.send(peers, cx)?;
         if let (Some(engine), Some(state)) = (&self.engine, self.applier.state())
@@ -732,7 +724,7 @@ impl Replica {
             self.queries.answer(&mut callers.reads, state, cx);
         }
         self.queries.advance(cx);
-        self.keep_room(cx);
+        self.manage_disk_space(cx);
         self.log.write(cx);
         callers.broadcasts.report(cx);
         self.applier.publish_members(cx);
@@ -742,28 +734,30 @@ impl Replica {
         self.review_witnesses(peers, cx.me().node)
     }
 
-    /// This follows the replay, because the snapshot alone may list too few voters.
+    /// Ends the wait for the witnesses once all voters have answered. Runs after committed entries are applied, because
+    /// the snapshot alone may list too few voters.
     fn review_witnesses(&self, peers: &mut Group, me: NodeId) -> Result<(), Halt> {
         if self.has_leader() {
             peers.witness_mut().note_leader();
         }
         if let Some(state) = self.state().filter(|_| peers.witness().holds_replica())
-            && peers.have_testified(state.voting().into_iter().filter(|node| *node != me))
+            && peers.have_reported_marks(state.voting().into_iter().filter(|node| *node != me))
         {
             peers.witness_mut().end_wait();
         }
         peers.witness().check()
     }
 
-    fn keep_room(&mut self, cx: &mut Context<'_, impl Host>) {
-        let is_kept = self.config.new_group.is_none() && !planted!(self.config.mutant, NoBallast);
-        // A ballast makes room by compacting the log, and an old log may have to stay whole: see `FolderMarks`.
+    fn manage_disk_space(&mut self, cx: &mut Context<'_, impl Host>) {
+        let is_kept = self.config.new_group.is_none() && !planted!(self.config.mutant, NoDiskReserve);
+        // No reserve below `LEVEL_MIN`: it frees space by compacting, and such a log may have to stay whole. See
+        // `DirectoryMarkers`.
         let state = self.state().filter(|state| is_kept && state.rules().level >= LEVEL_MIN);
         let indexes =
             state.zip(self.engine.as_ref()).map(|(it, engine)| Indexes { last: engine.last(), applied: it.applied });
-        self.ballast.advance(indexes, &mut self.log, &mut self.snapshots, cx);
+        self.reserve.advance(indexes, &mut self.log, &mut self.snapshots, cx);
         if let Some(applied) = self.state().map(|state| state.applied) {
-            self.compactions.advance(applied, &mut self.snapshots, &mut self.ballast, cx);
+            self.manual_compaction.advance(applied, &mut self.snapshots, &mut self.reserve, cx);
         }
     }
 
@@ -771,18 +765,19 @@ impl Replica {
         let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) else { return };
         let (unhandled, max) = (self.applier.unhandled_bytes(), self.config.unhandled_bytes_max);
         self.pressure.update(unhandled, max, state.founders.group(), peers, cx);
-        self.rooms.update((self.id, self.ballast.room()), state, peers, cx);
-        callers.proposals.hold_broadcasts(self.pressure.holds() || self.rooms.of_majority() != Room::Enough);
-        callers.screen(self.rooms.of_majority(), state, cx);
-        if self.ballast.is_used_up() && self.log.lacks_room() {
+        self.voter_space.update((self.id, self.reserve.room()), state, peers, cx);
+        callers.proposals.hold_broadcasts(self.pressure.holds() || self.voter_space.of_majority() != Room::Enough);
+        callers.screen(self.voter_space.of_majority(), state, cx);
+        if self.reserve.is_used_up() && self.log.lacks_room() {
             callers.refuse_commands(cx);
         }
         if engine.leader() == 0 {
             return;
         }
-        // Copies of large proposals would take the last room. Only the applied log shows which of them are lost.
+        // While disk space is short, do not resend large proposals: duplicates would take the last space. Wait until
+        // the whole log is applied, which shows which proposals were really lost.
         let is_applied = || state.applied == engine.last() && engine.term_at(state.applied) == Some(engine.term());
-        let is_tight = self.log.lacks_room() || self.rooms.of_majority() != Room::Enough && !is_applied();
+        let is_tight = self.log.lacks_room() || self.voter_space.of_majority() != Room::Enough && !is_applied();
         if !is_tight || callers.proposals.open_bytes() < self.config.segment_bytes / 256 {
             self.leadership.forward(&mut callers.proposals, engine, state, peers, cx);
         }
@@ -824,9 +819,10 @@ impl Replica {
             true => ready.messages_after_sync.extend(ready.messages),
             false => self.outgoing.extend(ready.messages),
         }
-        // A slow disk must not look like a lost follower. But each answer brings more entries, so a stalled one must.
-        // A full one takes no entries, and answers if reads need it for their majority.
-        if !self.log.is_stalled() || self.log.lacks_room() && self.rooms.of_majority() != Room::Enough {
+        // Answer heartbeats without waiting for the sync, so that a slow disk does not look like a failed follower. A
+        // stalled disk should look like one, because each answer brings more entries. A full disk takes no entries, so
+        // it answers if the majority lacks space too, and reads need its answer for their quorum.
+        if !self.log.is_stalled() || self.log.lacks_room() && self.voter_space.of_majority() != Room::Enough {
             self.outgoing.extend(ready.messages_after_sync.extract_if(.., |message| message.answers_heartbeat()));
         }
         #[cfg(feature = "lab")]
@@ -864,7 +860,7 @@ impl Replica {
         else {
             return Err(Fault::Broken(format!("the engine took a snapshot at {index} that did not arrive")));
         };
-        self.snapshots.adopt(meta, encoded(stored, &state), AfterSnapshot::Restart, self.marks.adopt(&state), cx);
+        self.snapshots.adopt(meta, encoded(stored, &state), AfterSnapshot::Restart, self.markers.adopt(&state), cx);
         self.log.set_group(state.founders.group());
         let (done, is_news) = (state.done(cx.me()), self.state().is_none_or(|own| own.rules() != state.rules()));
         cx.publish(SnapshotInstalled { index });
@@ -875,7 +871,7 @@ impl Replica {
         self.applier.replace(state, cx);
         callers.settle_unseen(done, cx);
         if is_news {
-            // Other joining replicas accept messages only from known members of the group.
+            // Send a new hello, because other joining replicas accept messages only from known members of the group.
             self.introduce(peers, cx);
         }
         Ok(())
@@ -884,7 +880,7 @@ impl Replica {
     /// Applies committed entries. Returns whether there were any.
     fn apply(
         &mut self,
-        turn: &mut Option<Turn>,
+        slice: &mut Option<TimeSlice>,
         peers: &mut Group,
         callers: &mut Callers,
         cx: &mut Context<'_, impl Host>,
@@ -895,15 +891,15 @@ impl Replica {
         let mut moved = false;
         let era = |state: &ReplicatedState| (state.rules().level, state.is_undecided());
         let before = self.applier.state().map(era);
-        // A removed voter waits for the leader's word: see `LastChange`.
+        // A voter applies its own removal only once the leader has confirmed it: see `LastChange`.
         let may_leave = self.is_removed || engine.leads() || planted!(self.config.mutant, RemovalAppliedEarly);
         while !self.histories.is_in_doubt(engine)
-            && !(may_pause && self.applier.has_entries() && turn.as_ref().is_some_and(|turn| turn.pauses(cx)))
+            && !(may_pause && self.applier.has_entries() && slice.as_ref().is_some_and(|slice| slice.pauses(cx)))
             && (may_leave || !self.applier.is_about_to_remove(self.id))
             && !self.applier.awaits_preparation(may_pause, cx)
             && let Some(entry) = self.applier.next_entry()
         {
-            turn.get_or_insert_with(|| Turn::of_entries(cx));
+            slice.get_or_insert_with(|| TimeSlice::of_entries(cx));
             self.snapshots.count(&entry);
             self.writes.1 = self.writes.1 || entry.term > self.writes.0 && is_write(&entry);
             let (outcome, state) = self.applier.apply(&entry, engine, cx)?;
@@ -936,15 +932,16 @@ impl Replica {
                 self.snapshots.request();
                 peers.introduce(self.id, Some(state), cx);
             }
-            self.marks.settle(state, engine.last(), cx);
-            self.snapshots.take_if_due(state, engine, &self.marks, cx);
+            self.markers.settle(state, engine.last(), cx);
+            self.snapshots.take_if_due(state, engine, &self.markers, cx);
         }
         Ok(moved)
     }
 
     /// Sends the messages of all rounds in this flush, in order.
     fn send(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
-        // Both come before the messages and answers, so that nothing leaves that rests on another history.
+        // These two come before any message or reply, so that a diverged replica is disabled before anything based on
+        // its history leaves the node.
         self.publish_leader(peers, cx);
         self.check_peers(peers, cx)?;
         let own = self.group();
@@ -999,7 +996,7 @@ impl Replica {
         if self.is_removed {
             return Err(Halt::Removed);
         }
-        // This follows the replay, because the snapshot alone may list too few members.
+        // Checked only here, after committed entries are applied, because the snapshot alone may list too few members.
         if std::mem::take(&mut self.has_new_hellos)
             && let Some(why) = peers.reason_to_yield(state, cx)
         {
@@ -1010,7 +1007,8 @@ impl Replica {
             return Ok(());
         };
         cx.publish(StateDiverged { index });
-        // Other limits explain the difference, and their remedy keeps this directory.
+        // If the peers have other limits, report that cause: it explains the divergence, and its remedy keeps this
+        // directory.
         Err(Halt::Disabled(peers.other_limits(state, cx).pop().unwrap_or_else(|| {
             format!(
                 "its state at index {index} differs from the other replicas: older copies of directories were put \
@@ -1031,24 +1029,25 @@ impl Replica {
     pub(super) fn claim(&self) -> Option<ClusterClaim> {
         let (engine, state) = self.engine.as_ref().zip(self.state())?;
         let claim = state.claim();
-        // After a restart, the last acknowledged entries are not known to be committed.
+        // Count unapplied entries as writes too. After a restart, the last acknowledged entries are not yet known to be
+        // committed.
         let is_unused = claim.is_unused
             && engine.store().after(state.applied).is_some_and(|rest| !rest.map(WireEntry::of).any(|it| is_write(&it)));
         Some(ClusterClaim { is_unused, has_written: self.writes.1, ..claim })
     }
 
-    /// Returns what this replica tells a copy in `group`; `None` while it has committed entries to apply.
+    /// Returns this replica's answer to a quarantined peer of `group`; `None` while it has committed entries to apply.
     pub(super) fn standing(&self, group: u64) -> Option<Standing> {
         let (engine, state) = self.engine.as_ref().zip(self.state())?;
         let (end, commit) = ((engine.term_at(engine.last())?, engine.last()), engine.commit());
-        // A replay would make this answer costly, and the copy asks again.
+        // During a replay, the answer would need a pass over many entries. The peer asks again.
         let rest = engine.store().after(state.applied).filter(|_| state.applied >= commit)?;
         let entries: Vec<WireEntry> = rest.map(WireEntry::of).collect();
         (self.group() == Some(group)).then(|| Standing::new(self.id, state, &entries, end, commit))
     }
 
     pub(super) fn lacks_room(&self) -> bool {
-        self.rooms.of_majority() != Room::Enough
+        self.voter_space.of_majority() != Room::Enough
     }
 
     pub(super) fn has_leader(&self) -> bool {
@@ -1066,7 +1065,8 @@ impl Replica {
         self.state().map(|state| state.founders.group())
     }
 
-    /// Returns whether there are no new hellos and no new leader. Both need the members after all committed entries.
+    /// Returns whether messages may be sent before the committed entries are applied. Not after a new hello or a new
+    /// leader: their checks in `send` need the members as of the last committed entry.
     fn is_steady(&self) -> bool {
         !self.has_new_hellos && self.engine.as_ref().is_some_and(|engine| self.leadership.is_published(engine))
     }
@@ -1115,7 +1115,7 @@ impl Replica {
             ))
         }));
         let Rules { level, limits, .. } = state.rules().clone();
-        let (doubt, mut warnings) = (self.marks.doubt().cloned(), Vec::new());
+        let (doubt, mut warnings) = (self.markers.doubt().cloned(), Vec::new());
         // A replica that catches up may lack the newest limits. Common settings are about to take effect.
         if self.is_current()
             && peers.common_changes(state, cx.me().node).is_empty()
@@ -1133,7 +1133,7 @@ impl Replica {
                  less until it has caught up, or make it faster"
             ))
         }));
-        warnings.extend(peers.witness().objectors().map(|peer| {
+        warnings.extend(peers.witness().peers_with_later_state().map(|peer| {
             format!(
                 "{} has seen a later state of this node's directory. If that node is a clone, stop it. Otherwise this \
                  directory was rolled back: restart this node while all others run, and it takes their data",

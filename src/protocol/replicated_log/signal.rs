@@ -1,14 +1,15 @@
 //! The component's own inputs, and the ways in which a replica ends.
 
 use super::calls::{ClientRequest, Propose};
-use super::level_status::LevelStatus;
+use super::level::LevelStatus;
 use super::message::Message;
 use super::pieces::Pieces;
 use crate::base::error::{CallError, Fault};
 use crate::component::{NetComponent, Reply, Token};
 use bytes::Bytes;
 
-/// The component, as its machines see it. So a machine causes effects without importing the component.
+/// The component, as its parts see it. Through this bound, a part sends messages and sets timers without importing the
+/// component.
 pub(super) trait Host: NetComponent<Message = Message, Signal = Signal> {}
 
 /// The component's timers.
@@ -18,9 +19,9 @@ pub enum Timer {
     Tick,
     /// A proposal batch has waited long enough for more proposals.
     Gather,
-    /// Reads have waited long enough for an earlier confirmation. The flush asks for theirs.
+    /// New reads have waited long enough for an earlier read index. The next flush requests their own.
     Reads,
-    /// Entries or reads were left over at the end of a turn. The flush continues with them.
+    /// Entries or reads were left over at the end of a time slice. The next flush continues with them.
     NextTurn,
 }
 

@@ -12,13 +12,13 @@
 //! The sender reads the snapshot's file piece by piece. The receiver builds the new state while the bytes arrive.
 
 use super::config::Config;
+use super::engine::Engine;
 use super::load_directory::snapshot_name;
 use super::message::LogMessage;
 use super::signal::Host;
 use super::snapshot::Decoder;
-use super::snapshot_meta::SnapshotMeta;
 use super::state::SnapshotContent;
-use super::wire::WireMessage;
+use super::wire::{SnapshotMeta, WireMessage};
 use crate::base::id::Incarnation;
 use crate::component::{Context, DiskDone, DiskOp, StreamId, StreamInput, StreamOp, Token};
 use bytes::Bytes;
@@ -27,7 +27,7 @@ use std::io;
 
 /// The name of these streams.
 const NAME: &str = "snapshot";
-/// Bytes granted ahead. All versions grant so many.
+/// The flow-control credit of the stream, in bytes. All versions grant this much.
 const WINDOW: u64 = 1 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 /// Bytes of one read from a snapshot's file.
@@ -41,7 +41,7 @@ const SNAPSHOT_BYTES_MAX: u64 = DiskOp::FILE_BYTES_MAX;
 /// A snapshot that arrives.
 struct Receiving {
     from: Incarnation,
-    /// The engine's message, behind its length.
+    /// The engine's message, prefixed with its length.
     head: Vec<u8>,
     snapshot: Decoder,
     length: u64,
@@ -69,7 +69,8 @@ struct OutgoingSnapshot {
     /// Bytes that wait for credit.
     left: Bytes,
     file: FilePosition,
-    /// The receiver would drop a damaged file without a word, and get it again and again.
+    /// Verifies the file while it is sent. The receiver would silently drop a damaged snapshot, and be sent it again
+    /// and again.
     checker: Decoder,
     writable: u64,
 }
@@ -301,6 +302,61 @@ impl SnapshotTransfers {
         let (meta, state) = snapshot.finish()?;
         self.counts.1 += 1;
         (message.snapshot() == Some(&meta)).then_some(ReceivedSnapshot { from, group, message, meta, state })
+    }
+}
+
+/// One follower in [`CatchUps`].
+struct CatchUp {
+    /// The index of its snapshot; `None` once the entries after that snapshot have exceeded their limit.
+    index: Option<u64>,
+    /// Whether the link has been too slow for an earlier snapshot.
+    is_repeated: bool,
+}
+
+/// The followers that were sent a snapshot and have not caught up yet. The leader keeps the entries after their
+/// snapshots in memory, up to a limit.
+///
+/// If writes arrive more slowly than the link can carry them, they add less than the snapshot's size during its
+/// transfer. The snapshot itself is outdated by up to half of its size. With that much memory, each such follower needs
+/// only one snapshot.
+#[derive(Default)]
+pub(super) struct CatchUps {
+    followers: BTreeMap<u64, CatchUp>,
+    floor: Option<u64>,
+}
+
+impl CatchUps {
+    /// Records that `replica` is being sent the snapshot at `index`.
+    pub(super) fn begin(&mut self, replica: u64, index: u64) {
+        let is_repeated = self.followers.get(&replica).is_some_and(|it| it.is_repeated || it.index.is_none());
+        self.followers.insert(replica, CatchUp { index: Some(index), is_repeated });
+        self.floor = Some(self.floor().min(index));
+    }
+
+    pub(super) fn forget(&mut self, replica: u64) {
+        self.followers.remove(&replica);
+    }
+
+    /// Returns the index after which entries must stay in memory.
+    pub(super) fn floor(&self) -> u64 {
+        self.floor.unwrap_or(u64::MAX)
+    }
+
+    /// Follows the progress of the followers, and gives up those that need more than `bytes_max` of entries.
+    pub(super) fn review(&mut self, engine: &Engine, bytes_max: u64) {
+        let is_behind = |replica: u64| engine.leads() && engine.matched(replica).is_some_and(|it| it < engine.commit());
+        self.followers.retain(|replica, _| is_behind(*replica));
+        let needs = |(replica, it): (&u64, &mut CatchUp)| {
+            let floor = it.index?.max(engine.matched(*replica)?);
+            it.index = it.index.filter(|_| !engine.store().exceeds_after(floor, bytes_max));
+            it.index.and(Some(floor))
+        };
+        self.floor = self.followers.iter_mut().filter_map(needs).min();
+    }
+
+    /// Returns the replicas that need one snapshot after another.
+    pub(super) fn looping(&self) -> impl Iterator<Item = u64> {
+        self.followers.iter().filter(|(_, it)| it.is_repeated).map(|(replica, _)| *replica)
     }
 }
 

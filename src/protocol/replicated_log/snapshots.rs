@@ -7,21 +7,20 @@
 
 use super::config::Config;
 use super::engine::Engine;
-use super::folder_marks::FolderMarks;
-use super::load_directory::{SNAPSHOTS, snapshot_name};
+use super::load_directory::{SNAPSHOTS, UNFINISHED, snapshot_name};
+use super::marker_files::DirectoryMarkers;
 use super::pieces::Pieces;
 use super::signal::{Host, Signal};
 use super::snapshot::Encoder;
-use super::snapshot_file::{SnapshotFile, remove_unfinished};
-use super::snapshot_meta::SnapshotMeta;
 use super::snapshot_transfer::SnapshotTransfers;
 use super::state::ReplicatedState;
-use super::wire::WireEntry;
+use super::wire::{SnapshotMeta, WireEntry};
 use crate::base::error::Fault;
 use crate::component::{Context, DiskDone, DiskOp, Token};
+use std::collections::VecDeque;
 use std::io;
 
-/// See the module.
+/// The snapshot files on the disk, and the snapshot that is being written.
 pub(super) struct Snapshots {
     config: Config,
     /// The index of the newest durable snapshot.
@@ -37,7 +36,7 @@ pub(super) struct Snapshots {
     applied_bytes: u64,
     /// The size of the state in the last snapshot.
     state_bytes: u64,
-    /// What the machines estimated at the last snapshot, and now. See [`ReplicatedState::estimated_bytes`].
+    /// The estimated size of the state at the last snapshot, and now. See [`ReplicatedState::estimated_bytes`].
     estimates: Option<(u64, u64)>,
     is_requested: bool,
     is_compaction_due: bool,
@@ -45,7 +44,7 @@ pub(super) struct Snapshots {
     allows_ordinary: bool,
     /// Writes that must be durable before the next snapshot.
     guards: Vec<DiskOp>,
-    /// Set while a file is damaged. Holds the writes of the small files among them.
+    /// Set while a file is damaged. Holds the writes that repair damaged marker files.
     repairs: Option<Vec<DiskOp>>,
     /// What follows the own snapshot that is under way.
     then: AfterSnapshot,
@@ -53,9 +52,9 @@ pub(super) struct Snapshots {
 
 struct PendingSnapshot {
     token: Token,
-    /// The next disk operations; `None` if the disk had no room for the snapshot.
+    /// The next disk operations; `None` if the disk had no space for the snapshot.
     steps: Option<SnapshotFile>,
-    /// All bytes of an adopted snapshot, in case the disk has no room. An own snapshot is taken anew instead.
+    /// All bytes of an adopted snapshot, in case the disk has no space. An own snapshot is taken anew instead.
     again: Option<Encoder>,
     meta: SnapshotMeta,
     then: AfterSnapshot,
@@ -66,7 +65,7 @@ struct PendingSnapshot {
 pub(super) enum AfterSnapshot {
     /// Delete old log entries.
     Truncate,
-    /// Also delete the previous snapshot and its entries, because the disk lacks room.
+    /// Also delete the previous snapshot and its entries, because the disk lacks space.
     Compact,
     /// Write the rest of the log anew, because a file was damaged.
     Rewrite,
@@ -117,7 +116,8 @@ impl Snapshots {
         (self.interval() > self.config.snapshot_bytes).then(|| 2 * self.config.snapshot_bytes)
     }
 
-    /// Returns how many bytes of entries may stay in memory for a follower that [catches up](super::catch_ups).
+    /// Returns how many bytes of entries may stay in memory for a follower that [catches
+    /// up](super::snapshot_transfer::CatchUps).
     pub(super) fn catch_up_limit(&self) -> u64 {
         self.config.snapshot_bytes + self.interval() + self.state_bytes
     }
@@ -135,7 +135,7 @@ impl Snapshots {
         self.state_bytes
     }
 
-    /// Estimates the room that the next snapshot needs.
+    /// Estimates the space that the next snapshot needs.
     pub(super) fn expected_bytes(&self) -> u64 {
         let growth = self.estimates.map_or(0, |(before, now)| now.saturating_sub(before));
         self.applied_bytes.max(growth) + self.state_bytes
@@ -156,7 +156,7 @@ impl Snapshots {
         self.is_compaction_due = true;
     }
 
-    /// While the disk lacks room, compactions take the place of ordinary snapshots.
+    /// While the disk lacks space, compactions take the place of ordinary snapshots.
     pub(super) fn allow_ordinary(&mut self, is_allowed: bool) {
         self.allows_ordinary = is_allowed;
     }
@@ -198,7 +198,7 @@ impl Snapshots {
         &mut self,
         state: &ReplicatedState,
         engine: &Engine,
-        marks: &FolderMarks,
+        markers: &DirectoryMarkers,
         cx: &mut Context<'_, impl Host>,
     ) {
         let estimate = state.estimated_bytes();
@@ -221,7 +221,7 @@ impl Snapshots {
             None if std::mem::take(&mut self.is_compaction_due) => AfterSnapshot::Compact,
             None => AfterSnapshot::Truncate,
         };
-        self.guards = self.repairs.take().into_iter().flatten().chain(marks.guard(state)).collect();
+        self.guards = self.repairs.take().into_iter().flatten().chain(markers.guard(state)).collect();
         let (state, is_long) = state.snapshot();
         if is_long {
             self.encoding = Some((cx.job(state, Signal::Encoded), meta));
@@ -272,8 +272,8 @@ impl Snapshots {
         self.writing = Some(PendingSnapshot { token, steps, again, meta, then });
     }
 
-    /// Returns whether the disk had no room for the snapshot that is being written. The part that
-    /// was written is removed, since the log needs the room more.
+    /// Returns whether the disk had no space for the snapshot that is being written. The part that
+    /// was written is removed, since the log needs the space more.
     pub(super) fn was_refused(
         &mut self,
         token: Token,
@@ -288,7 +288,7 @@ impl Snapshots {
         true
     }
 
-    /// Writes the snapshot again for which the disk had no room.
+    /// Writes the snapshot again for which the disk had no space.
     pub(super) fn write_again(&mut self, cx: &mut Context<'_, impl Host>) {
         match self.writing.take_if(|it| it.steps.is_none()) {
             Some(PendingSnapshot { again: Some(bytes), meta, then, .. }) => self.write(bytes, meta, then, cx),
@@ -299,7 +299,7 @@ impl Snapshots {
     }
 
     /// Handles a successful disk operation. Returns the snapshot if this was its last step. The snapshot `kept`
-    /// is not removed. Nor is one of the `transfers`, unless the disk needs the room.
+    /// is not removed. Nor is one of the `transfers`, unless the disk needs the space.
     pub(super) fn performed(
         &mut self,
         token: Token,
@@ -339,9 +339,9 @@ impl Snapshots {
         transfers: &SnapshotTransfers,
         cx: &mut Context<'_, impl Host>,
     ) {
-        // A later one was damaged at the start.
+        // This also removes files with a higher index: they were found damaged at the start.
         self.remove(|other| other != index, kept, transfers, cx);
-        // The ballast takes the room of these files, so no crash may bring them back.
+        // The reserve will take the space of these files, so a crash must not bring them back.
         cx.disk(DiskOp::SyncDir { name: SNAPSHOTS.into() });
     }
 
@@ -356,5 +356,51 @@ impl Snapshots {
         for index in self.files.extract_if(.., |index| is_unneeded(*index) && !stays(*index)) {
             cx.disk(DiskOp::Remove { name: snapshot_name(index) });
         }
+    }
+}
+
+/// A snapshot is written and synced in pieces of this size.
+const PIECE_BYTES: usize = 4 << 20;
+
+/// The disk operations that write a snapshot: create a temporary file, sync it, rename it, and sync the directory. Each
+/// operation must wait for the success of the previous one. So only a synced file gets a snapshot's name, and recovery
+/// can rely on that name.
+pub(super) struct SnapshotFile {
+    index: u64,
+    steps: VecDeque<DiskOp>,
+    /// The bytes after the steps; `None` once the steps end with the rename.
+    rest: Option<Encoder>,
+}
+
+impl SnapshotFile {
+    /// The operations begin with `guards`, and need [`remove_unfinished`] before them.
+    pub(super) fn new(index: u64, guards: Vec<DiskOp>, bytes: Encoder) -> Self {
+        SnapshotFile { index, steps: guards.into(), rest: Some(bytes) }
+    }
+}
+
+/// Returns the operation that removes an incomplete snapshot.
+pub(super) fn remove_unfinished() -> DiskOp {
+    DiskOp::Remove { name: UNFINISHED.into() }
+}
+
+impl Iterator for SnapshotFile {
+    type Item = DiskOp;
+
+    fn next(&mut self) -> Option<DiskOp> {
+        if self.steps.is_empty() {
+            let name = || UNFINISHED.to_string();
+            // Disk operations run in order. Syncing piece by piece lets the log's writes run in between, instead of
+            // after the whole snapshot.
+            self.steps.extend(match self.rest.as_mut()?.next_part(PIECE_BYTES) {
+                Some(bytes) => [DiskOp::Append { name: name(), bytes }, DiskOp::Sync { name: name() }],
+                None => {
+                    self.rest = None;
+                    let to = snapshot_name(self.index);
+                    [DiskOp::Rename { from: name(), to }, DiskOp::SyncDir { name: SNAPSHOTS.into() }]
+                }
+            });
+        }
+        self.steps.pop_front()
     }
 }

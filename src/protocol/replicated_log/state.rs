@@ -10,19 +10,16 @@
 //! **Keys.** A request that is repeated with its idempotency key is answered with its
 //! first outcome: see [`super::outcomes`].
 
-use super::MEMBERS_MAX;
 use super::config::Config;
 use super::entry::{EntryHeader, IdempotencyKey, NO_EFFECT, RequestKey, StoredKey};
-use super::fence;
 use super::level::{Limits, RULES, RuleChange, Rules, take_mark};
 use super::members::{ConfChange, GroupMember, InitialMembers, VoterEntries};
-use super::mix::mix;
 use super::old_data::first_release::FirstRelease;
 use super::outcomes::{KeyRefusal, NumberedKeys, Outcomes};
 use super::pieces::Pieces;
-use super::snapshot_meta::{GroupConfig, SnapshotMeta};
 use super::state_machine::{LogId, MachineReader, QueryOutcome, SnapshotWork, StateMachine};
-use super::wire::WireEntry;
+use super::wire::{GroupConfig, SnapshotMeta, WireEntry};
+use super::{MEMBERS_MAX, fence, mix};
 use crate::base::codec::{Batch, Items, put_head, put_item, take_head};
 use crate::base::id::{Incarnation, IncarnationNumber, Kind, NodeId};
 use crate::component::ClusterClaim;
@@ -62,7 +59,7 @@ pub(super) enum ApplyOutcome {
     Junk,
 }
 
-/// See the module.
+/// Everything that the log determines, as of the index `applied`.
 pub(super) struct ReplicatedState {
     pub(super) applied: u64,
     pub(super) founders: InitialMembers,
@@ -87,11 +84,12 @@ pub(super) struct ReplicatedState {
     unagreed_limits: Limits,
     /// This node's settings that differ from those in the rules.
     changed_settings: Limits,
-    lineage: Lineage,
+    replay: FirstReleaseReplay,
 }
 
-/// Whose results the entries of the first release have. See [`super::old_data::first_release`].
-enum Lineage {
+/// Which release's rules apply to the entries that the first release has written. See
+/// [`super::old_data::first_release`].
+enum FirstReleaseReplay {
     /// The machines have the right state.
     Current,
     /// No newer entry has chosen yet.
@@ -188,7 +186,7 @@ impl ReplicatedState {
             rules,
             unagreed_limits: Limits::new(),
             changed_settings: Limits::new(),
-            lineage: Lineage::Current,
+            replay: FirstReleaseReplay::Current,
         };
         state.enforce_rules();
         state
@@ -211,7 +209,7 @@ impl ReplicatedState {
         &self.rules
     }
 
-    /// Returns whether the level is high enough for new writes. See [`super::automatic_raise`].
+    /// Returns whether the level is high enough for new writes. See [`super::upgrade`].
     pub(super) fn takes_writes(&self) -> bool {
         self.rules.level >= self.config.level_min()
     }
@@ -230,17 +228,22 @@ impl ReplicatedState {
 
     /// Returns whether the entries so far have two possible results. See [`super::old_data::first_release`].
     pub(super) fn is_undecided(&self) -> bool {
-        matches!(self.lineage, Lineage::Undecided { .. })
+        matches!(self.replay, FirstReleaseReplay::Undecided { .. })
     }
 
     /// Returns the level that a program must know to reach this state from the log.
     pub(super) fn reader_level(&self) -> u8 {
-        if matches!(self.lineage, Lineage::Converted { .. }) { self.rules.level.max(2) } else { self.rules.level }
+        if matches!(self.replay, FirstReleaseReplay::Converted { .. }) {
+            self.rules.level.max(2)
+        } else {
+            self.rules.level
+        }
     }
 
     /// See [`StateMachine::refused_for_room`].
     pub(super) fn refused_for_room(&self) -> u64 {
-        let before = if let Lineage::Converted { refused_for_room } = self.lineage { refused_for_room } else { 0 };
+        let before =
+            if let FirstReleaseReplay::Converted { refused_for_room } = self.replay { refused_for_room } else { 0 };
         before + self.machines.values().map(|machine| machine.refused_for_room()).sum::<u64>()
     }
 
@@ -259,7 +262,7 @@ impl ReplicatedState {
             return self.undecodable();
         };
         if head.ends_period() {
-            self.choose_lineage(false)?;
+            self.end_first_release_replay(false)?;
             self.outcomes.end_period();
             return Ok(ApplyOutcome::Own);
         }
@@ -271,11 +274,11 @@ impl ReplicatedState {
             self.delivered = mix(self.delivered ^ mix(head.origin.node.0 ^ head.number).rotate_left(9));
             return Ok(ApplyOutcome::Deliver(head, batch));
         }
-        if let Lineage::Undecided { first, .. } = &mut self.lineage {
+        if let FirstReleaseReplay::Undecided { first, .. } = &mut self.replay {
             let is_old = self.machines.get(&head.channel).is_some_and(|it| it.is_first_release(&body) != Some(false));
             match is_old && !matches!(head.key, StoredKey::Request(..)) {
                 true => first.apply(at, &head, &body),
-                false => self.choose_lineage(head.channel == RULES)?,
+                false => self.end_first_release_replay(head.channel == RULES)?,
             }
         }
         match head.channel {
@@ -349,12 +352,13 @@ impl ReplicatedState {
     }
 
     /// Ends the replay of the first release, if there is one.
-    fn choose_lineage(&mut self, keeps_first: bool) -> Result<(), String> {
+    fn end_first_release_replay(&mut self, keeps_first: bool) -> Result<(), String> {
         if self.is_undecided()
-            && let Lineage::Undecided { first, is_only_reader } = std::mem::replace(&mut self.lineage, Lineage::Current)
+            && let FirstReleaseReplay::Undecided { first, is_only_reader } =
+                std::mem::replace(&mut self.replay, FirstReleaseReplay::Current)
             && (keeps_first || is_only_reader || self.machines.values().any(|machine| machine.failure().is_some()))
         {
-            self.lineage = Lineage::Converted { refused_for_room: first.refused_for_room() };
+            self.replay = FirstReleaseReplay::Converted { refused_for_room: first.refused_for_room() };
             self.machines.clear();
             (self.machines, self.outcomes) = first.convert(self.applied - 1, self.empty_machines())?;
         }
@@ -377,7 +381,8 @@ impl ReplicatedState {
         self.sessions.get(&origin.node).filter(|(it, _)| *it == origin.number).map_or(0, |(_, last)| *last)
     }
 
-    /// Returns an incarnation of the same node with a higher number. The proposals of `origin` are then ignored.
+    /// Returns a later incarnation of the same node, if the log has seen one. The proposals of `origin` are then
+    /// ignored.
     pub(super) fn above(&self, origin: Incarnation) -> Option<Incarnation> {
         let (number, _) = *self.sessions.get(&origin.node)?;
         (number > origin.number).then_some(Incarnation { number, ..origin })
@@ -465,7 +470,7 @@ impl ReplicatedState {
     pub(super) fn refound(&mut self, founders: InitialMembers, me: GroupMember, index: u64) -> Result<(), String> {
         // The conversion expects the index of the entry that ends the first release.
         self.applied += 1;
-        self.choose_lineage(true)?;
+        self.end_first_release_replay(true)?;
         self.predecessors.push(std::mem::replace(&mut self.founders, founders).group());
         self.applied = index;
         self.members = [(me.replica, me.node)].into();
@@ -547,7 +552,8 @@ impl ReplicatedState {
             machine.snapshot(&mut bytes);
             Box::new(move |out| out.push(bytes.into()))
         };
-        // A section ties the directory to its service. All versions start a machine without a section empty.
+        // Omit unused machines: a section would make the directory unusable without that service. All versions start a
+        // machine without a section empty.
         let machines = self.machines.iter().filter(|(kind, _)| self.used.contains(kind));
         let parts: Vec<(Kind, SnapshotWork)> =
             machines.map(|(kind, machine)| (*kind, part(machine.as_ref()))).collect();
@@ -600,7 +606,7 @@ impl ReplicatedState {
     ) -> Result<Self, String> {
         let (frame, at) = take_head::<SnapshotHead>(&bytes).ok_or_else(|| unreadable("its head"))?;
         let SnapshotHead { founders, members, sessions, keys, delivered } = frame;
-        if !founders.is_sound() || members.len() > MEMBERS_MAX {
+        if !founders.is_valid() || members.len() > MEMBERS_MAX {
             return Err(unreadable("its member list"));
         }
         let mut sections = sections(&bytes[at..]).ok_or_else(|| unreadable("its sections"))?;
@@ -634,7 +640,7 @@ impl ReplicatedState {
                 first.remember(key, None, LogId { index, term }, reply.clone());
                 state.outcomes.insert(&RequestKey { key, request: None }, LogId { index, term }, reply);
             }
-            state.lineage = Lineage::Undecided { first, is_only_reader: false };
+            state.replay = FirstReleaseReplay::Undecided { first, is_only_reader: false };
         }
         sections.into_iter().try_for_each(|(channel, section)| state.restore_machine(channel, section))?;
         for (channel, reader) in readers {
@@ -652,7 +658,7 @@ impl ReplicatedState {
         let machine = self.machines.get_mut(&channel).ok_or(LACKS_SERVICE)?;
         self.used.insert(channel);
         let mut result = machine.restore(self.applied, section);
-        if let Lineage::Undecided { first, is_only_reader } = &mut self.lineage {
+        if let FirstReleaseReplay::Undecided { first, is_only_reader } = &mut self.replay {
             *is_only_reader |= result.is_err();
             result = first.restore(channel, self.applied, section);
         }

@@ -1,16 +1,14 @@
 //! A copy of the replicated state for a backup, and the directory that a [`NewGroup`](super::NewGroup) starts from.
 
 use super::config::Config;
-use super::folder_marks::{write_format, write_limits};
-use super::identity::{IDENTITY, write_identity};
 use super::level::Limits;
 use super::load_directory::snapshot_name;
+use super::marker_files::{IDENTITY, write_format, write_identity, write_limits};
 use super::pieces::Pieces;
-use super::snapshot::{Decoder, Encoder};
-use super::snapshot_meta::SnapshotMeta;
+use super::snapshot::{Decoder, Encoder, StateReader};
 use super::state::ReplicatedState;
 use super::state_machine::StateMachine;
-use super::state_reader::StateReader;
+use super::wire::SnapshotMeta;
 use crate::base::id::{Kind, NodeId};
 use crate::component::DiskOp;
 use bytes::Bytes;

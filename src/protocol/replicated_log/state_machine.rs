@@ -78,7 +78,7 @@ pub trait MachineReader: Send {
     fn finish(self: Box<Self>, index: u64) -> Box<dyn StateMachine>;
 }
 
-/// [`MachineReader::read`] for a snapshot that consists of items, each behind its length.
+/// [`MachineReader::read`] for a snapshot that consists of items, each prefixed with its length.
 ///
 /// # Errors
 /// `take` fails, or `bytes` are the end of the snapshot and end inside an item.
@@ -121,7 +121,7 @@ pub trait StateMachine: Typed + Send {
         true
     }
 
-    /// Returns whether this machine has the lock of `token`, still with that holder.
+    /// Returns whether this machine manages the lock of `token`, and that holder still has it.
     fn holds(&self, _token: &FencingToken) -> bool {
         false
     }
@@ -132,7 +132,7 @@ pub trait StateMachine: Typed + Send {
         1
     }
 
-    /// Returns whether `command` may need more room. The log asks only while disks are full, and refuses such commands.
+    /// Returns whether `command` may need more space. The log asks only while disks are full, and refuses such commands.
     fn needs_room(&self, _command: &[u8]) -> bool {
         true
     }
@@ -151,14 +151,14 @@ pub trait StateMachine: Typed + Send {
     /// the level rises. All replicas have the same level at an entry, so results may depend on it.
     fn set_level(&mut self, _level: u8) {}
 
-    /// Returns whether the hash of the log leaves this machine out. A machine that the releases lack does so until its
-    /// first command.
+    /// Returns whether the hash of the replicated state omits this machine. A machine that earlier releases lack does
+    /// so until its first command, so that the hashes of all versions agree.
     fn is_absent(&self) -> bool {
         false
     }
 
-    /// Returns whether the machine has nothing but what its service writes by itself, such as unused collections. A
-    /// lone founder with only such machines gives way to a rival.
+    /// Returns whether the machine holds no user data, only what its service writes by itself, such as unused
+    /// collections. In a split brain, a single founder with only such machines is fenced.
     fn is_blank(&self) -> bool {
         false
     }

@@ -61,7 +61,7 @@ pub(super) enum Start {
         /// zeros over the rest of a torn write. Without the zeros, a whole record of the
         /// torn write could later follow a new one and be read as part of the log.
         again: Vec<u8>,
-        /// Offset behind the last record.
+        /// Offset after the last record.
         end: u64,
     },
     /// In a new segment that begins with these records.
@@ -74,7 +74,7 @@ pub(super) struct Wal {
     segment_bytes: u64,
     /// Where the next batch goes.
     end: WalPosition,
-    /// The part of the present segment that is known to be allocated, and has no zeros written yet.
+    /// The part of the current segment that is known to be allocated, and has no zeros written yet.
     unwritten: Range<u64>,
     /// The last index before `end`.
     last: u64,
@@ -90,7 +90,7 @@ pub(super) struct Wal {
     wanted: u64,
     durable: u64,
     syncing: Option<SyncBatch>,
-    /// Segments to be removed once the present batch is durable.
+    /// Segments to be removed once the current batch is durable.
     obsolete: Vec<u64>,
     held: bool,
     /// The next batch begins a segment.
@@ -134,7 +134,7 @@ impl Wal {
         Wal { last, ..self }
     }
 
-    /// Returns the end of the log, once the present batch is durable.
+    /// Returns the end of the log, once the current batch is durable.
     pub(super) fn end(&self) -> LogEnd {
         LogEnd { position: self.end, last: self.last }
     }
@@ -161,7 +161,7 @@ impl Wal {
             Start::Resume { from, again, end } => {
                 self.end = WalPosition { offset: end, ..from };
                 self.obsolete = obsolete;
-                // counts as one record: whatever depends on the log waits for this write
+                // Count this write as one record, so that everything that depends on the log waits for it.
                 (self.pushed, self.wanted) = (1, 1);
                 let file = name(from.segment);
                 disk(DiskOp::WriteAt { name: file.clone(), offset: from.offset, bytes: again.into() });
@@ -272,7 +272,7 @@ impl Wal {
             disk(allocate);
             disk(DiskOp::WriteAt { name: file.clone(), offset: 0, bytes: out.into() });
         } else {
-            // Recovery ignores the obsolete segments as soon as it finds this header. A write that is torn behind
+            // Recovery ignores the obsolete segments as soon as it finds this header. A write that is torn after
             // the header would lose their vote and their entries.
             disk(DiskOp::Replace { name: file.clone(), bytes: out.into() });
             disk(allocate);
@@ -305,7 +305,8 @@ impl Wal {
         true
     }
 
-    /// Records that the present segment has `bytes` allocated. Without that proof, zeros could take a disk's last room.
+    /// Records that the current segment has `bytes` allocated. Zeros are written ahead only there, because elsewhere
+    /// they could take the last space of a disk.
     pub(super) fn allocated(&mut self, bytes: u64) {
         self.unwritten = AHEAD_BYTES..bytes;
     }
@@ -313,7 +314,8 @@ impl Wal {
     /// Deletes the segments that have no entries after `index`. Always keeps the current segment.
     pub(super) fn remove_through(&mut self, index: u64, disk: DiskSubmit<'_>) {
         let removable = self.live.iter().take_while(|(_, highest)| *highest <= index).count();
-        // The running write may be the first of its segment. If it fails, only the segment before it has the vote.
+        // The write in flight may be the first of its segment. If it fails, only the previous segment has the vote, so
+        // keep that one too.
         let needed = 1 + usize::from(self.syncing.is_some() && self.synced.segment != self.end.segment);
         let removable = removable.min(self.live.len().saturating_sub(needed));
         if removable > 0 {
@@ -328,7 +330,7 @@ impl Wal {
         self.segment_bytes = bytes;
     }
 
-    /// Begins a new segment, so that a snapshot can replace the present one.
+    /// Begins a new segment, so that a snapshot can replace the current one.
     pub(super) fn close_segment(&mut self) {
         self.is_closing = true;
         if self.waiting.is_empty() {

@@ -1,12 +1,13 @@
-//! The engine's messages in our own encoding, each field checked before the
-//! engine sees it: peers' bytes never reach a protobuf parser
-//! (RUSTSEC-2024-0437), and what would make the engine panic is dropped.
+//! The engine's messages, entries and snapshot metadata in our own encoding.
+//!
+//! Each field is checked before the engine sees it. So the bytes of peers never reach a protobuf parser
+//! (RUSTSEC-2024-0437), and a message that would make the engine panic is dropped.
 
 use super::INDEX_MAX;
-use super::snapshot_meta::SnapshotMeta;
 use bytes::Bytes;
-use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Whether an entry changes the membership.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -145,7 +146,8 @@ impl WireMessage {
         })
     }
 
-    /// Whether it goes on the lane for payloads. An empty append does so too: ahead of its entries, it would be rejected.
+    /// Returns whether this is an append, which travels on the data lane. That includes an empty one: if it overtook
+    /// earlier entries, it would be rejected.
     pub(super) fn is_append(&self) -> bool {
         self.kind() == Some(MessageType::MsgAppend)
     }
@@ -206,7 +208,7 @@ impl WireMessage {
 
     /// Converts to an engine message. Returns `None` if validation fails.
     pub(super) fn to_raft(&self, here: &LocalPosition) -> Option<Message> {
-        self.is_sound(here).then_some(())?;
+        self.is_valid(here).then_some(())?;
         let mut message = Message::default();
         message.set_msg_type(self.kind()?);
         (message.from, message.to, message.term) = (self.from, self.to, self.term);
@@ -221,7 +223,7 @@ impl WireMessage {
         Some(message)
     }
 
-    fn is_sound(&self, here: &LocalPosition) -> bool {
+    fn is_valid(&self, here: &LocalPosition) -> bool {
         let Some(kind) = self.kind() else { return false };
         let asks_read = kind == MessageType::MsgReadIndex;
         let is_read = asks_read || kind == MessageType::MsgReadIndexResp;
@@ -234,7 +236,7 @@ impl WireMessage {
             && numbers.iter().all(|number| *number < INDEX_MAX)
             && self.context.len() <= 64
             && (kind == MessageType::MsgSnapshot) == self.snapshot.is_some()
-            && self.snapshot.as_ref().is_none_or(SnapshotMeta::is_sound)
+            && self.snapshot.as_ref().is_none_or(SnapshotMeta::is_valid)
             && (!is_read || self.entries.len() == 1 && self.entries[0].payload.len() <= 64)
             && (is_read || kind == MessageType::MsgAppend || self.entries.is_empty())
             && match kind {
@@ -258,6 +260,92 @@ impl WireMessage {
     }
 }
 
+/// The voters and learners of a group, by replica id.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct GroupConfig {
+    pub(super) voters: Vec<u64>,
+    pub(super) learners: Vec<u64>,
+    pub(super) voters_outgoing: Vec<u64>,
+    pub(super) learners_next: Vec<u64>,
+    pub(super) auto_leave: bool,
+}
+
+impl GroupConfig {
+    pub(super) fn of(conf: &ConfState) -> Self {
+        GroupConfig {
+            voters: conf.voters.clone(),
+            learners: conf.learners.clone(),
+            voters_outgoing: conf.voters_outgoing.clone(),
+            learners_next: conf.learners_next.clone(),
+            auto_leave: conf.auto_leave,
+        }
+    }
+
+    pub(super) fn to_raft(&self) -> ConfState {
+        ConfState {
+            voters: self.voters.clone(),
+            learners: self.learners.clone(),
+            voters_outgoing: self.voters_outgoing.clone(),
+            learners_next: self.learners_next.clone(),
+            auto_leave: self.auto_leave,
+            ..ConfState::default()
+        }
+    }
+
+    /// Returns whether the configuration is valid. The engine panics on an invalid configuration.
+    pub(super) fn is_valid(&self) -> bool {
+        let lists = [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next];
+        let distinct = |list: &Vec<u64>| list.iter().collect::<BTreeSet<_>>().len() == list.len();
+        let voters = |id: &u64| self.voters.contains(id) || self.voters_outgoing.contains(id);
+        let joint = !self.voters_outgoing.is_empty();
+        !self.voters.is_empty()
+            && lists.iter().all(|list| distinct(list) && !list.contains(&0) && list.len() <= super::MEMBERS_MAX)
+            && !self.learners.iter().any(voters)
+            && self.learners_next.iter().all(|id| self.voters_outgoing.contains(id) && !self.voters.contains(id))
+            && (joint || (self.learners_next.is_empty() && !self.auto_leave))
+    }
+
+    /// Returns whether the replica `id` is a member, in any role.
+    pub(super) fn has(&self, id: u64) -> bool {
+        [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next].iter().any(|it| it.contains(&id))
+    }
+
+    pub(super) fn votes(&self, id: u64) -> bool {
+        self.voters.contains(&id) || self.voters_outgoing.contains(&id)
+    }
+}
+
+/// The log position and the group configuration of a snapshot.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct SnapshotMeta {
+    pub(super) index: u64,
+    pub(super) term: u64,
+    pub(super) conf: GroupConfig,
+}
+
+impl SnapshotMeta {
+    pub(super) fn to_raft(&self) -> Snapshot {
+        let mut snapshot = Snapshot::default();
+        let metadata = snapshot.mut_metadata();
+        metadata.index = self.index;
+        metadata.term = self.term;
+        metadata.set_conf_state(self.conf.to_raft());
+        snapshot
+    }
+
+    pub(super) fn of(snapshot: &Snapshot) -> Self {
+        let metadata = snapshot.get_metadata();
+        SnapshotMeta { index: metadata.index, term: metadata.term, conf: GroupConfig::of(metadata.get_conf_state()) }
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.index > 0 && self.term > 0 && self.index < super::INDEX_MAX && self.conf.is_valid()
+    }
+}
+
+#[cfg(test)]
+crate::base::codec::pinned::pinned!(log_snapshot_meta: SnapshotMeta);
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -277,7 +365,7 @@ mod tests {
                 vec![WireEntry { kind: EntryKind::Normal, term: 0, index: 0, payload: Bytes::from_static(b"context") }];
         }
         if kind == MessageType::MsgSnapshot {
-            let conf = super::super::snapshot_meta::GroupConfig { voters: vec![1, 2], ..Default::default() };
+            let conf = super::GroupConfig { voters: vec![1, 2], ..Default::default() };
             wire.snapshot = Some(SnapshotMeta { index: 9, term: 2, conf });
         }
         wire

@@ -1,28 +1,30 @@
-//! Notices a directory that has gone back to an older state, as after a disk snapshot was restored.
+//! Detects a directory that was rolled back to an older state, for example by restoring a disk snapshot.
 //!
-//! Raft assumes that a disk keeps what it has synced. A replica cannot check that alone, because an older directory looks
-//! like one after a crash. So its peers are its *witnesses*:
+//! Raft assumes that a disk keeps what it has synced. A replica cannot check that alone, because an older directory
+//! looks like one after a crash. So its peers act as *witnesses*:
 //!
-//! 1. The replica sends its [`Mark`] with its Raft messages and positions. Each peer stores the newest one within a second.
-//! 2. A peer returns that mark at the first contact. Only if it fits the [lineage](super::lineage) does the replica send
-//!    that peer newer marks.
+//! 1. The replica attaches its [`Mark`], the synced end of its log, to its Raft messages and positions. Each peer
+//!    stores the newest mark within a second.
+//! 2. At the first contact, a peer returns the mark that it has stored. The replica sends that peer newer marks only if
+//!    its [lineage](super::witness_file::Lineage) contains the returned one.
 //! 3. After a start, the replica takes no part in Raft until all voters have answered, or for 3 s.
-//! 4. If a mark does not fit, the replica stores that [`Doubt`], and restarts into [probation](super::probation).
+//! 4. If the lineage lacks a returned mark, the replica stores that [`Doubt`], and restarts into
+//!    [quarantine](super::quarantine).
 //!
-//! The replica also reads its own file every few seconds. If that is a copy or names another run, the directory was
+//! The replica also reads its own file every few seconds. If the file is a copy or names another run, the directory was
 //! exchanged while the node ran, and the node restarts to check it.
 //!
-//! A peer also says if it knows a later replica on the same node. That proves a rollback as well.
+//! A peer also reports if it knows a later replica on the same node. That proves a rollback as well.
 //!
 //! A replica that has had a leader since its start only warns, so that a cloned cluster cannot stop the real one.
-//! [`super::histories`] then finds any difference between them, and the side without a majority stops. But if the witness
-//! is no member in the replica's state, that state counts too few voters, and the replica enters probation at once.
+//! [`super::divergence`] then finds any difference between them, and the side without a majority stops. But if the
+//! witness is not a member in the replica's state, that state lists too few voters, and the replica enters quarantine
+//! at once.
 
 use super::config::Config;
-use super::lineage::Mark;
 use super::record::WalPosition;
 use super::signal::{Halt, Host};
-use super::witness_file::{Doubt, FileFacts, MARKS_MAX, Record, WITNESS, WitnessFile};
+use super::witness_file::{Doubt, FileFacts, MARKS_MAX, Mark, Record, WITNESS, WitnessFile};
 use crate::base::error::Fault;
 use crate::base::id::NodeId;
 use crate::component::{Context, DiskDone, DiskOp, Token};
@@ -37,12 +39,12 @@ const WAIT_TICKS: u32 = 120;
 const SYNC_TICKS: u32 = 32;
 /// Ticks between two readings of the file: 5 s.
 const READ_TICKS: u32 = 200;
-/// A slow disk gets the time of so many writes of the log between two syncs.
+/// On a slow disk, two syncs of the file are at least the duration of this many log writes apart.
 const WRITES_PER_SYNC: u32 = 20;
 
-/// The body of a position or a standing. Version 0.3.0 sends none, and ignores it.
+/// The marks that travel in the body of a `Position` or `Standing` message. Version 0.3.0 sends none, and ignores them.
 #[derive(Serialize, Deserialize, Default)]
-struct Testimony {
+struct MarkReport {
     own: Option<Mark>,
     /// The receiver's replica id, and the mark that the sender holds of it.
     seen: Option<(u64, Mark)>,
@@ -50,21 +52,22 @@ struct Testimony {
     replaced_at: Option<u64>,
 }
 
-/// What a replica's own state says, as far as that matters for the testimony of one peer.
+/// The parts of this replica's state that are needed to check one peer's [`MarkReport`].
 #[derive(Clone, Copy)]
 pub(super) struct OwnView {
     /// `None` while the replica has no state.
     pub(super) applied: Option<u64>,
-    /// Whether the state lacks the peer's node. An accepted loss was judged only with the members that it lists.
+    /// Whether the peer's node is not a member in the state. Its marks of earlier epochs are then not excused, because
+    /// it had no say when this directory's loss was accepted.
     pub(super) is_stranger: bool,
 }
 
-/// What a peer knows about this directory.
+/// The result of checking the mark that a peer stores for this directory.
 #[derive(Clone, Copy, PartialEq)]
 enum Answer {
     NoMark,
-    Fits,
-    Misfits,
+    Match,
+    Mismatch,
 }
 
 /// Both roles of a replica: it keeps the marks of its peers, and checks the marks that they keep of it.
@@ -81,16 +84,17 @@ pub(super) struct Witness {
     reading: Option<Token>,
     /// Ticks since the first write that is not synced, or since the file could not be written.
     unsynced_ticks: Option<u32>,
-    /// Whether the present run is on the disk. Before that, a crash would make its marks misfit.
+    /// Whether the current run is recorded on the disk. No mark is sent before that: after a crash, the lineage would
+    /// lack its run, which looks like a rollback.
     is_run_durable: bool,
-    /// The present mark as it is sent; empty while there is none.
+    /// The current mark as it is sent; empty while there is none.
     encoded_mark: Vec<u8>,
     answers: BTreeMap<NodeId, Answer>,
     /// The highest epoch among the marks that did not fit.
     highest_epoch: u64,
     wait_ticks: u32,
     has_had_leader: bool,
-    /// Whether a peer may lack a mark of the present run.
+    /// Whether a peer may lack a mark of the current run.
     has_news: bool,
     #[cfg(feature = "lab")]
     mutant: Option<super::config::Mutant>,
@@ -126,7 +130,8 @@ impl Witness {
         self.store(cx);
     }
 
-    /// Ends the doubt about a directory that goes on although no witness has confirmed it. Its new epoch is above `told`.
+    /// Lets a directory continue although no witness has confirmed it, by starting a new epoch. That epoch is above
+    /// `told`, the highest one that a peer has reported.
     pub(super) fn accept_loss(&mut self, told: u64, cx: &Context<'_, impl Host>) {
         self.record.lineage.begin_epoch(self.highest_epoch.max(told).saturating_add(1).max(cx.wall_ms()));
     }
@@ -176,12 +181,12 @@ impl Witness {
 
     /// Returns whether `node` holds a mark of this replica that fits.
     pub(super) fn is_confirmed_by(&self, node: NodeId) -> bool {
-        self.answers.get(&node) == Some(&Answer::Fits)
+        self.answers.get(&node) == Some(&Answer::Match)
     }
 
     /// Lists the peers that know a later state of this directory.
-    pub(super) fn objectors(&self) -> impl Iterator<Item = NodeId> {
-        self.answers.iter().filter(|(_, answer)| **answer == Answer::Misfits).map(|(node, _)| *node)
+    pub(super) fn peers_with_later_state(&self) -> impl Iterator<Item = NodeId> {
+        self.answers.iter().filter(|(_, answer)| **answer == Answer::Mismatch).map(|(node, _)| *node)
     }
 
     /// Forgets the answer of a peer that has ended. It may return with another directory.
@@ -192,7 +197,7 @@ impl Witness {
     /// Checks a running replica.
     ///
     /// # Errors
-    /// The node restarts, because its directory has gone back, and that doubt is stored.
+    /// The node restarts, because its directory has been rolled back, and that doubt is stored.
     pub(super) fn check(&self) -> Result<(), Halt> {
         if self.doubt().is_none() || !self.file.is_open() || self.file.is_busy() {
             return Ok(());
@@ -203,20 +208,21 @@ impl Witness {
 
     // --- messages ---
 
-    /// Returns the body of a Raft message to `node`. A new mark must not replace one that has not been checked.
+    /// Returns the body of a Raft message to `node`: the current mark, or nothing until the mark that this peer stores
+    /// has passed its check. Otherwise a new mark would overwrite the proof of a rollback.
     pub(super) fn mark_for(&self, node: NodeId) -> &[u8] {
-        let has_passed = self.answers.get(&node).is_some_and(|answer| *answer != Answer::Misfits);
+        let has_passed = self.answers.get(&node).is_some_and(|answer| *answer != Answer::Mismatch);
         if has_passed && self.doubt().is_none() { &self.encoded_mark } else { &[] }
     }
 
     /// Returns the body of a position or a standing for the `replica` on `node`.
-    pub(super) fn testimony_for(&self, node: NodeId, replica: u64, replaced_at: Option<u64>) -> Vec<u8> {
+    pub(super) fn mark_report_for(&self, node: NodeId, replica: u64, replaced_at: Option<u64>) -> Vec<u8> {
         let own = self.record.lineage.mark().filter(|_| !self.mark_for(node).is_empty());
         let seen = self.record.marks.get(&replica).map(|mark| (replica, *mark));
-        postcard::to_vec(&Testimony { own, seen, replaced_at }).unwrap_or_default()
+        postcard::to_vec(&MarkReport { own, seen, replaced_at }).unwrap_or_default()
     }
 
-    /// Returns whether all peers should get a position, so that they learn the present mark.
+    /// Returns whether all peers should get a position, so that they learn the current mark.
     pub(super) fn take_news(&mut self) -> bool {
         std::mem::take(&mut self.has_news)
     }
@@ -229,21 +235,21 @@ impl Witness {
         view: OwnView,
         cx: &mut Context<'_, impl Host>,
     ) -> Option<Mark> {
-        let Testimony { own, seen, replaced_at } = postcard::from_bytes(body).unwrap_or_default();
+        let MarkReport { own, seen, replaced_at } = postcard::from_bytes(body).unwrap_or_default();
         let is_ignored = planted!(self.mutant, MarksIgnored) || planted!(self.mutant, ExtentIgnored);
         let lineage = &self.record.lineage;
         let answer = match seen.filter(|(replica, _)| *replica == self.record.replica && !is_ignored) {
-            _ if view.applied.is_some() && replaced_at > view.applied && !is_ignored => Answer::Misfits,
+            _ if view.applied.is_some() && replaced_at > view.applied && !is_ignored => Answer::Mismatch,
             None => Answer::NoMark,
-            Some((_, mark)) if lineage.holds(mark) || !view.is_stranger && lineage.fits(mark) => Answer::Fits,
+            Some((_, mark)) if lineage.holds(mark) || !view.is_stranger && lineage.fits(mark) => Answer::Match,
             Some((_, mark)) => {
                 self.highest_epoch = self.highest_epoch.max(mark.epoch());
-                Answer::Misfits
+                Answer::Mismatch
             }
         };
         self.has_news |= self.answers.insert(node, answer).is_none();
         let doubt = if view.is_stranger { Doubt::Outgrown } else { Doubt::RolledBack };
-        if answer == Answer::Misfits && (view.is_stranger || !self.has_had_leader) && self.doubt() < Some(doubt) {
+        if answer == Answer::Mismatch && (view.is_stranger || !self.has_had_leader) && self.doubt() < Some(doubt) {
             self.raise_doubt(doubt, cx);
         }
         own
@@ -263,8 +269,9 @@ impl Witness {
         }
         match marks.insert(replica, mark) {
             Some(old) if old.is_of_same_run(mark) => self.has_unwritten |= old != mark,
-            // This sync precedes the log's next one. So the replica never acknowledges anything to a copy, and then
-            // forgets that the original is outdated.
+            // The peer has begun a new run, and may run on a copied directory. Sync its mark now, ahead of the log's
+            // next sync. Otherwise this replica could acknowledge entries to the copy, crash, and no longer know that
+            // the original is outdated.
             _ if self.file.is_open() => self.store(cx),
             _ => self.has_unwritten = true,
         }
@@ -299,7 +306,7 @@ impl Witness {
             (self.unread_ticks, self.reading) = (0, Some(cx.disk(read)));
         }
         let pause = SYNC_TICKS.max(write_ticks.saturating_mul(WRITES_PER_SYNC));
-        // A new file on a full disk could take the room that the log needs to get out of that state.
+        // Do not create the file while the disk is full: it could take the space that the log needs for a compaction.
         if self.unsynced_ticks.is_some_and(|ticks| ticks >= pause) && (self.file.is_open() || has_room) {
             self.store(cx);
         } else if self.file.is_open() && self.has_unwritten && !planted!(self.mutant, MarksNotStored) {

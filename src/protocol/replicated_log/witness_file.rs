@@ -4,15 +4,15 @@
 //!   slot: [crc32c 4][length 4][generation and record, in postcard]     at the bytes 0 and 1536
 //! ```
 //!
-//! Each start replaces the whole file. Later writes go into one slot, and the slots change places at each sync. So they
-//! need no room on the disk, and a power cut leaves at least the last synced record.
+//! Each start replaces the whole file. Later writes overwrite one slot, and switch to the other slot after each sync.
+//! So they need no free disk space, and a power cut leaves at least the last synced record.
 
-use super::lineage::{Lineage, Mark};
+use super::record::WalPosition;
 use crate::component::{Context, DiskOp, NetComponent, Token};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-/// The file in the log's directory with which replicas notice a directory that has gone back.
+/// The file in the log's directory with which replicas notice a directory that has been rolled back.
 pub const WITNESS: &str = "WITNESS";
 const SLOT_BYTES: usize = 1536;
 /// The number of marks that fit into a slot. That is enough for all voters, also while they change.
@@ -46,7 +46,8 @@ pub(super) enum Doubt {
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
 pub(super) struct Record {
     pub(super) replica: u64,
-    /// The creation time of the file. A copy has the same bytes, but another creation time.
+    /// The creation time of the file when the record was written. A copied directory is detected by comparing it with
+    /// the actual creation time.
     pub(super) created: Option<u64>,
     pub(super) doubt: Option<Doubt>,
     pub(super) lineage: Lineage,
@@ -83,15 +84,16 @@ impl Record {
     }
 }
 
-/// Returns the content of the file [`WITNESS`] with which a directory in doubt counts as the member, or `None` if it is
-/// in no doubt. Write it into the existing file, which was `created` at this time.
+/// Overrides a quarantine for an operator: returns new content for the file [`WITNESS`] without its doubt, or `None` if
+/// it has none. Write that into the existing file, which was `created` at this time.
 pub fn vouch_for(bytes: &[u8], created: Option<u64>, now_ms: u64) -> Option<Vec<u8>> {
     let mut record: Record = Record::read(bytes, created).filter(|record| record.doubt.is_some())?;
     record.lineage.begin_epoch(now_ms);
     Some(Record { created, doubt: None, ..record }.whole_file())
 }
 
-/// Writes the file. The disk performs the operations of a component in their order, so none waits for another.
+/// Writes the file. The disk runs a component's operations in order, so each can be submitted without waiting for the
+/// previous one.
 #[derive(Default)]
 pub(super) struct WitnessFile {
     /// Whether this incarnation has created the file, and no write has failed since.
@@ -142,10 +144,98 @@ impl WitnessFile {
     }
 }
 
+/// The number of runs that a lineage lists.
+const RUNS_MAX: usize = 32;
+
+/// How far a replica had synced its log.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Debug)]
+pub(super) struct Mark {
+    epoch: u64,
+    run: u32,
+    end: WalPosition,
+}
+
+impl Mark {
+    pub(super) fn epoch(self) -> u64 {
+        self.epoch
+    }
+
+    pub(super) fn is_of_same_run(self, other: Mark) -> bool {
+        (self.epoch, self.run) == (other.epoch, other.run)
+    }
+}
+
+/// The history of a directory's starts. With it, a replica can tell whether its directory still holds a state that it
+/// once reported to a peer.
+///
+/// The time between two starts is a *run*, which has a random id. A [`Mark`] names a run and the synced end of the
+/// write-ahead log. The lineage lists the runs of the directory, each with the end that it reached. A directory that
+/// was rolled back lacks the run or the end of a later mark, however often it restarts and whatever it writes
+/// afterwards.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
+pub(super) struct Lineage {
+    /// See [`Lineage::begin_epoch`].
+    epoch: u64,
+    /// The end of the log before the oldest listed run.
+    first_end: WalPosition,
+    runs: VecDeque<(u32, WalPosition)>,
+}
+
+impl Lineage {
+    pub(super) fn new(epoch: u64) -> Self {
+        Lineage { epoch, ..Lineage::default() }
+    }
+
+    pub(super) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// Records the end that the newest run has reached.
+    pub(super) fn reach(&mut self, end: WalPosition) {
+        *self.runs.back_mut().map_or(&mut self.first_end, |(_, end)| end) = end;
+    }
+
+    pub(super) fn begin_run(&mut self, id: u32) {
+        if self.runs.len() >= RUNS_MAX
+            && let Some((_, end)) = self.runs.pop_front()
+        {
+            self.first_end = end;
+        }
+        self.runs.push_back((id, WalPosition::default()));
+    }
+
+    /// Returns the id of the newest run.
+    pub(super) fn run(&self) -> Option<u32> {
+        self.runs.back().map(|(id, _)| *id)
+    }
+
+    /// Starts a new epoch, which makes the marks of all earlier epochs acceptable. Called when a directory continues
+    /// although it may have been rolled back. Callers pass the wall-clock time in `at_least`, so that two copies of one
+    /// directory choose different epochs.
+    pub(super) fn begin_epoch(&mut self, at_least: u64) {
+        self.epoch = at_least.max(self.epoch.saturating_add(1));
+    }
+
+    /// Returns the current mark, once the newest run has synced its log.
+    pub(super) fn mark(&self) -> Option<Mark> {
+        let (run, end) = *self.runs.back()?;
+        (end != WalPosition::default()).then_some(Mark { epoch: self.epoch, run, end })
+    }
+
+    /// Returns whether the directory holds all that it held at `mark`.
+    pub(super) fn holds(&self, mark: Mark) -> bool {
+        let reached = self.runs.iter().find(|(id, _)| *id == mark.run).map_or(self.first_end, |(_, end)| *end);
+        mark.epoch <= self.epoch && mark.end <= reached
+    }
+
+    /// Like [`Lineage::holds`], but accepts the losses of earlier epochs.
+    pub(super) fn fits(&self, mark: Mark) -> bool {
+        mark.epoch < self.epoch || self.holds(mark)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::lineage::RUNS_MAX;
-    use super::super::record::WalPosition;
     use super::*;
 
     fn record() -> Record {
@@ -193,5 +283,46 @@ mod tests {
         assert_eq!(vouch_for(&file, Some(7), 0), None);
         let vouched = vouch_for(&file, Some(8), 0).expect("a copy");
         assert_eq!([Some(8), Some(9)].map(|created| doubt(&vouched, created)), [None, copied]);
+    }
+
+    fn run(lineage: &mut Lineage, id: u32, offset: u64) -> Mark {
+        lineage.begin_run(id);
+        assert_eq!(lineage.mark(), None, "nothing is synced yet");
+        lineage.reach(WalPosition { segment: 1, offset });
+        lineage.mark().expect("a synced end")
+    }
+
+    #[test]
+    fn a_sound_directory_fits_all_its_marks_also_those_of_forgotten_runs() {
+        let mut lineage = Lineage::default();
+        let marks = Vec::from_iter((1..=3 * RUNS_MAX as u32).map(|id| run(&mut lineage, id, id.into())));
+        assert!(marks.iter().all(|mark| lineage.fits(*mark)));
+    }
+
+    #[test]
+    fn neither_later_writes_nor_a_crash_loop_hide_a_rollback() {
+        let mut original = Lineage::default();
+        let early = run(&mut original, 1, 10);
+        let snapshot = original.clone();
+        original.reach(WalPosition { segment: 1, offset: 20 });
+        let lost = [original.mark().expect("a synced end"), run(&mut original, 2, 20)];
+
+        let (mut writing, mut crashing) = (snapshot.clone(), snapshot);
+        run(&mut writing, 3, 500);
+        (3..3 * RUNS_MAX as u32).for_each(|id| _ = run(&mut crashing, id, 10));
+        for lineage in [writing, crashing] {
+            assert_eq!((lineage.fits(early), lost.map(|mark| lineage.fits(mark))), (true, [false; 2]));
+        }
+    }
+
+    #[test]
+    fn a_copy_that_goes_on_fits_the_marks_of_its_original_but_not_the_other_way_round() {
+        let mut original = Lineage::default();
+        run(&mut original, 1, 10);
+        let mut copy = original.clone();
+        let lost = run(&mut original, 2, 90);
+        copy.begin_epoch(0);
+        let later = run(&mut copy, 3, 10);
+        assert_eq!((copy.fits(lost), copy.holds(lost), original.fits(later)), (true, false, false));
     }
 }

@@ -1,13 +1,13 @@
-//! The component: turns typed calls into proposals and queries for the log, and the log's
-//! bytes into answers. Runs the machines that keep and expire leases.
+//! The component: turns typed calls into proposals and queries for the log, and decodes its replies. Also drives the
+//! renewal and the expiry of leases.
 
 use super::command::{KeyPage, KeyValue, MapChanges, MapQuery, Transaction, TxnOutcome};
 use super::lease_calls::{AcquireLease, AwaitLeaseEnd, CommitLeased, HeldLease, ReleaseLease};
-use super::lease_command::{LeaseCommand, LeaseList};
 use super::lease_expiry::LeaseExpiry;
 use super::lease_keeper::LeaseKeeper;
 use super::lease_relay::{RelayMessage, RelayServer};
 use super::lease_signal::{Host, LeaseSignal, proposal};
+use super::lease_table::{LeaseCommand, LeaseList};
 use super::{CHANNEL, NAME};
 use crate::base::codec::take_head;
 use crate::base::error::{CallError, Fault};
@@ -179,11 +179,13 @@ enum LogAnswer {
     Got(Reply<Get>, Result<QueryReply, CallError>),
     /// Answer to [`List`].
     Listed(Reply<List>, Result<QueryReply, CallError>),
-    /// Answer to [`Watch`]; with the call, unless a majority was asked.
+    /// Answer to [`Watch`]. The call is kept while only the local replica was asked, so that it can be repeated as a
+    /// linearizable read.
     Watched(Reply<Watch>, Option<Watch>, Result<QueryReply, CallError>),
 }
 
-/// The component that answers the calls of the map. The default follows leases from its own first lease on.
+/// The component that answers the calls of the map. The default takes part in the expiry of leases only once this node
+/// has taken a lease.
 #[derive(Default)]
 pub struct ReplicatedMap {
     asked: u64,
@@ -197,7 +199,7 @@ pub struct ReplicatedMap {
 type Cx<'a, 'b> = &'a mut Context<'b, ReplicatedMap>;
 
 impl ReplicatedMap {
-    /// Returns a map that follows leases from its start. A lease expires only if a running node follows leases.
+    /// Returns a map that watches for expired leases from its start. A lease expires only if some running node does so.
     pub(crate) fn following_leases() -> Self {
         ReplicatedMap { follows_leases: true, ..Self::default() }
     }
@@ -232,7 +234,8 @@ impl ReplicatedMap {
             }
             LogAnswer::Got(reply, answer) => reply.send(got(answer), cx),
             LogAnswer::Listed(reply, answer) => reply.send(got(answer), cx),
-            // Only a majority knows whether this replica lags, or the index comes from another log.
+            // The index is ahead of this replica. Only a linearizable read can tell whether the replica lags, or the
+            // index comes from another log.
             LogAnswer::Watched(reply, Some(Watch { prefix, after, limit }), Ok(own)) if own.applied < after => {
                 let watched = |reply, answer| LogAnswer::Watched(reply, None, answer);
                 self.query(&MapQuery::Watch { prefix, after, limit }, Consistency::Linearizable, reply, watched, cx);
@@ -262,9 +265,9 @@ impl ReplicatedMap {
                 self.keeper.observe(&list.value, list.applied, cx);
             }
         }
-        // A waiter gets its lock without the delay of a tick.
+        // While a caller waits for a lock, watch again at once, so that it gets the lock without the delay of a tick.
         if is_tick || self.keeper.has_queued() {
-            self.expiry.look(cx);
+            self.expiry.watch(cx);
         }
         self.schedule_tick(cx);
     }
@@ -423,7 +426,7 @@ impl NetComponent for ReplicatedMap {
         match input {
             Input::Signal(Signal(OwnInput::Answer(answer))) => self.log_answered(answer, cx),
             Input::Signal(Signal(OwnInput::Lease(signal))) => self.lease_signal(signal, cx),
-            Input::Started(_) if self.follows_leases => self.expiry.look(cx),
+            Input::Started(_) if self.follows_leases => self.expiry.watch(cx),
             Input::Peer(PeerChange::Ended { incarnation, why: EndReason::Left })
                 if cx.ended_peer().is_some_and(|peer| peer.role.may_vote()) =>
             {

@@ -18,7 +18,8 @@ const TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_se
 #[derive(Clone, Debug)]
 pub struct HeldLease(Arc<Tenure>);
 
-/// What the holder and the map's component share. The holder reads it without a call, so the answer is never outdated.
+/// The state that the holder shares with the map's component. The holder reads it directly, so its answer cannot become
+/// outdated in a queue.
 #[derive(Debug)]
 struct Tenure {
     lock: Option<Bytes>,
@@ -34,7 +35,7 @@ impl HeldLease {
         FencingToken::new(self.0.lock.clone().unwrap_or_default(), self.id())
     }
 
-    /// Returns whether the lease is surely still held at `now`, the present time of this node. `false` is final.
+    /// Returns whether the lease is surely still held at `now`, the current time of this node. `false` is final.
     pub fn is_valid(&self, now: Time) -> bool {
         if now.0 >= self.0.valid_until.load(Ordering::SeqCst) {
             self.give_up();
@@ -108,7 +109,7 @@ impl AcquireLease {
         AcquireLease { lease: HeldLease(Arc::new(tenure)), waits }
     }
 
-    /// Returns the lease of the reply in advance. Releasing it withdraws the call.
+    /// Returns the lease that the reply will contain. Releasing it before the reply cancels the call.
     pub(crate) fn lease(&self) -> HeldLease {
         self.lease.clone()
     }

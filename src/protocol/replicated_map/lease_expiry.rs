@@ -6,8 +6,8 @@
 
 use super::CHANNEL;
 use super::command::MapQuery;
-use super::lease_command::{LeaseCommand, LeaseList, ListedLease};
 use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, propose};
+use super::lease_table::{LeaseCommand, LeaseList, ListedLease};
 use crate::base::id::Incarnation;
 use crate::base::time::Time;
 use crate::component::Context;
@@ -16,33 +16,33 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// Timeout of the wait for a change of the leases. The wait is repeated afterwards.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(3600);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Number of stopped incarnations that are remembered, because their last leases may still be on their way.
 const STOPPED_MAX: usize = 64;
 
 /// A lease, and for how long this node has seen its last renewal.
-struct Sighting {
+struct ObservedLease {
     lease: ListedLease,
     age: Age,
 }
 
 #[derive(Clone, Copy)]
 enum Age {
-    /// The renewal arrived in the run of inputs that began at this time. If the process was paused during that run,
-    /// the time lies before the renewal. So counting starts in a later run.
+    /// The renewal was seen in the batch of inputs that began at this time. If the process was paused during that
+    /// batch, this time is earlier than the renewal. So the age is counted from a later batch.
     Arrived(Time),
     Since(Time),
     Expired,
 }
 
-/// See the module.
+/// The leases that this node has seen in its replica, with their ages.
 #[derive(Default)]
 pub(super) struct LeaseExpiry {
-    seen: BTreeMap<u64, Sighting>,
+    seen: BTreeMap<u64, ObservedLease>,
     /// The hash of the last list.
     known: u64,
     stopped: VecDeque<Incarnation>,
-    is_looking: bool,
+    is_watching: bool,
     is_expiring: bool,
 }
 
@@ -53,28 +53,28 @@ impl LeaseExpiry {
 
     /// Returns whether there is nothing to do until the log answers.
     pub(super) fn is_idle(&self) -> bool {
-        self.is_looking && self.seen.is_empty()
+        self.is_watching && self.seen.is_empty()
     }
 
     /// Asks the replica for the leases, as soon as they differ from the last list.
-    pub(super) fn look<C: Host>(&mut self, cx: &mut Context<'_, C>) {
-        if !std::mem::replace(&mut self.is_looking, true) {
+    pub(super) fn watch<C: Host>(&mut self, cx: &mut Context<'_, C>) {
+        if !std::mem::replace(&mut self.is_watching, true) {
             // Encoding plain values into memory cannot fail.
             let query = postcard::to_vec(&MapQuery::Leases { known: self.known }).unwrap_or_default().into();
             let query = Query { channel: CHANNEL, query, level: Consistency::Stale };
-            cx.call(query, cx.now() + LOOK_TIMEOUT, |answer| C::signal(LeaseSignal::Listed(answer)));
+            cx.call(query, cx.now() + WATCH_TIMEOUT, |answer| C::signal(LeaseSignal::Listed(answer)));
         }
     }
 
-    /// Handles the end of a look. `list` is `None` after an error.
+    /// Handles the answer to [`Self::watch`]. `list` is `None` after an error.
     pub(super) fn observe(&mut self, list: Option<&LeaseList>, now: Time) {
-        self.is_looking = false;
+        self.is_watching = false;
         let Some(list) = list else { return };
-        let sighting = |lease: &ListedLease| {
+        let observed = |lease: &ListedLease| {
             let before = self.seen.get(&lease.id).filter(|seen| seen.lease.renewed == lease.renewed);
-            (lease.id, Sighting { lease: *lease, age: before.map_or(Age::Arrived(now), |seen| seen.age) })
+            (lease.id, ObservedLease { lease: *lease, age: before.map_or(Age::Arrived(now), |seen| seen.age) })
         };
-        (self.seen, self.known) = (list.leases.iter().map(sighting).collect(), list.hash);
+        (self.seen, self.known) = (list.leases.iter().map(observed).collect(), list.hash);
     }
 
     /// Notes that an incarnation has stopped gracefully. Its holders have given up, so its leases may end at once.
@@ -88,7 +88,7 @@ impl LeaseExpiry {
     /// Proposes the expiry of the leases that are due.
     pub(super) fn tick(&mut self, cx: &mut Context<'_, impl Host>) {
         let (now, mut due) = (cx.now(), Vec::new());
-        for Sighting { lease, age } in self.seen.values_mut() {
+        for ObservedLease { lease, age } in self.seen.values_mut() {
             let is_due =
                 |since| now.since(since).as_millis() > lease.ttl_ms.into() || self.stopped.contains(&lease.holder);
             match *age {

@@ -7,24 +7,22 @@
 //! expires in the queue of a lock, a new lease takes a place at the end. Afterwards, a loss is final.
 
 use super::lease_calls::{AcquireLease, AwaitLeaseEnd, HeldLease, ReleaseLease};
-use super::lease_command::{GrantOutcome, LeaseCommand, LeaseList};
 use super::lease_relay::RelayClient;
 use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, Proposed, proposal, propose, renewed_ids};
-use super::lease_table::LEASES_MAX;
-use super::stray_leases::{SWEEP_PERIOD, StrayLeases};
+use super::lease_table::{GrantOutcome, LEASES_MAX, LeaseCommand, LeaseList};
 use crate::base::error::CallError;
 use crate::base::time::Time;
 use crate::component::{Context, Crowd, Reply};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Maximum number of leases that one node holds or waits for.
 const CLAIMS_MAX: usize = 1024;
 /// Maximum number of calls that wait for the end of one lease.
 const WATCHERS_MAX: usize = 64;
-/// A lease is renewed after this part of its time to live.
+/// A lease is renewed this many times per time to live.
 const RENEWALS_PER_TTL: u32 = 4;
-/// The holder gives up earlier by this part of the time to live, because another node's clock may run faster.
+/// The holder gives up earlier by the time to live divided by this, because another node's clock may run faster.
 const DRIFT_PART: u32 = 100;
 /// Timeout of a release for which nobody waits.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,7 +49,7 @@ enum Stage {
     },
 }
 
-/// See the module.
+/// The leases that this incarnation holds or has requested.
 #[derive(Default)]
 pub(super) struct LeaseKeeper {
     claims: BTreeMap<u64, Claim>,
@@ -134,7 +132,7 @@ impl LeaseKeeper {
                 "the map has reached its limit of leases and locks, {LEASES_MAX}: release some"
             ))),
             Ok(Err(_)) => Err(CallError::Failed("cannot decode the log's answer to a lease".into())),
-            // If the grant has taken effect, that lease is a stray.
+            // Ask again. If the first grant took effect after all, `StrayLeases` releases that lease.
             Err(error) if is_transient(&error) && !claim.is_overdue(cx.now()) => {
                 claim.stage = Stage::Unasked;
                 return;
@@ -206,7 +204,8 @@ impl LeaseKeeper {
                     let period = claim.lease.ttl() / RENEWALS_PER_TTL;
                     is_due |= now >= since + period;
                     shortest_ttl = shortest_ttl.min(claim.lease.ttl());
-                    // Leases that are half due come along. From then on, those with one period share an entry.
+                    // Also renew the leases that are half due. From then on, leases with the same period share one
+                    // entry.
                     renewable.extend((now >= since + period / 2).then_some(id));
                 }
                 Stage::Asked => {}
@@ -262,7 +261,8 @@ impl Claim {
         let Stage::Granted { id, since, is_queued: false } = self.stage else { return };
         let ttl = self.lease.ttl();
         let valid_until = since + (ttl - ttl / DRIFT_PART);
-        // After a slow grant, the first renewal must still have time to arrive.
+        // After a slow grant, wait for a renewal before the caller gets the lease. Otherwise it might expire before its
+        // first renewal arrives.
         if self.caller.is_some() && cx.now() > since + ttl / 2 {
             return;
         }
@@ -279,7 +279,7 @@ impl Claim {
     fn is_over(&self, now: Time) -> bool {
         match (&self.caller, self.stage) {
             (None, _) => !self.lease.is_valid(now) || self.lease.is_abandoned(),
-            // At the deadline, the log knows better why a grant has failed.
+            // Ignore the deadline while the grant is open: the log then answers with the real cause.
             (Some(_), Stage::Asked) => self.lease.is_over(),
             (Some(_), _) => self.lease.is_over() || self.is_overdue(now),
         }
@@ -303,4 +303,45 @@ fn release_unasked(id: u64, cx: &mut Context<'_, impl Host>) {
 /// Returns whether another attempt may succeed without an operator.
 fn is_transient(error: &CallError) -> bool {
     !matches!(error, CallError::Refused(_))
+}
+
+/// A lease is a stray if two sweeps in a row find it without a claim. An ordinary release is done by then.
+const SWEEP_PERIOD: Duration = Duration::from_secs(2);
+
+/// Finds the leases of this incarnation that nobody holds, because the reply to their grant was lost, or their release
+/// has failed. They would block their locks for their whole time to live.
+#[derive(Default)]
+pub(super) struct StrayLeases {
+    listed: BTreeSet<u64>,
+    /// The leases without a claim at the last sweep.
+    unclaimed: BTreeSet<u64>,
+    /// The number of the newest claim at the last sweep.
+    newest_claim: u64,
+    next_sweep: Time,
+}
+
+impl StrayLeases {
+    /// Takes the ids of this incarnation's leases in the map.
+    pub(super) fn observe(&mut self, listed: impl Iterator<Item = u64>) {
+        self.listed = listed.collect();
+    }
+
+    /// Returns the strays, if a sweep is due. `is_asking` says whether a claim up to a number waits for its grant.
+    pub(super) fn due(
+        &mut self,
+        now: Time,
+        claimed: impl Iterator<Item = u64>,
+        is_asking: impl FnOnce(u64) -> bool,
+        newest_claim: u64,
+    ) -> Vec<u64> {
+        // Wait for the grants that were open at the last sweep, because an unclaimed lease may belong to one of them.
+        if now < self.next_sweep || is_asking(self.newest_claim) {
+            return Vec::new();
+        }
+        let mut unclaimed: BTreeSet<u64> = self.listed.clone();
+        claimed.for_each(|id| _ = unclaimed.remove(&id));
+        let strays: Vec<u64> = unclaimed.intersection(&self.unclaimed).copied().collect();
+        (self.unclaimed, self.newest_claim, self.next_sweep) = (unclaimed, newest_claim, now + SWEEP_PERIOD);
+        strays
+    }
 }

@@ -1,4 +1,4 @@
-//! Gathers the renewals of a [crowd](Crowd) on one voter, because each entry of the log costs frames to all members.
+//! Batches the renewals of a [large cluster](Crowd) on one voter, because each log entry is sent to all members.
 //!
 //! ```text
 //!   holder -- Renew(time, ids) --> voter: waits for more, and proposes all ids together
@@ -8,9 +8,8 @@
 //! The entry is proposed after the holder's request, so the holder counts from that request, as from a proposal of its
 //! own. Both messages may be lost. The holder then proposes the renewal itself.
 
-use super::lease_command::LeaseCommand;
 use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, Proposed, propose, renewed_ids};
-use super::lease_table::LEASES_MAX;
+use super::lease_table::{LEASES_MAX, LeaseCommand};
 use crate::base::codec::put_head;
 use crate::base::id::{Incarnation, NodeId};
 use crate::base::time::Time;
@@ -19,12 +18,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A request waits for others for this part of its shortest time to live, and at most for `WAIT_MAX`.
+/// The voter waits for more requests for the shortest time to live divided by this, and at most for `WAIT_MAX`.
 const WAIT_PART: u32 = 20;
 const WAIT_MAX: Duration = Duration::from_millis(250);
-/// The holder waits for the answer for this part of that time to live.
+/// The holder waits for the answer for the shortest time to live divided by this.
 const PATIENCE_PART: u32 = 8;
-/// A shorter lease has no time to spare for a lost request.
+/// Shorter leases are renewed directly, because they have no time to spare for a lost request.
 const TTL_MIN: Duration = Duration::from_secs(3);
 /// The holder skips a silent voter for this time.
 const SKIP_TIME: Duration = Duration::from_secs(60);
@@ -127,7 +126,8 @@ impl RelayServer {
         }
     }
 
-    /// Answers the holders of the last proposal. After an error, their patience ends, and they go their own way.
+    /// Answers the holders of the last proposal. After an error they get no answer, time out, and propose their
+    /// renewals themselves.
     pub(super) fn committed(&mut self, outcome: Proposed, cx: &mut Context<'_, impl Host>) {
         let requests = std::mem::take(&mut self.proposed);
         let Some(renewed) = renewed_ids(outcome).map(BTreeSet::from_iter) else { return };

@@ -1,8 +1,9 @@
-//! The inputs of the two machines that keep and expire leases, and their way into the log.
+//! What `lease_keeper`, `lease_relay` and `lease_expiry` share: their inputs, and the functions that propose their
+//! commands.
 
 use super::CHANNEL;
 use super::lease_calls::ReleaseLease;
-use super::lease_command::LeaseCommand;
+use super::lease_table::LeaseCommand;
 use crate::base::error::CallError;
 use crate::base::time::Time;
 use crate::component::{Context, NetComponent, Reply};
@@ -29,7 +30,7 @@ pub(super) enum LeaseSignal {
     Listed(Result<QueryReply, CallError>),
 }
 
-/// The component that runs the machines.
+/// The map's component, as these parts see it.
 pub(super) trait Host: NetComponent<Message = ()> {
     fn signal(signal: LeaseSignal) -> Self::Signal;
 }

@@ -1,15 +1,16 @@
-//! The replicated part of leases: which exist, which keys they own, and the queue of each lock.
+//! The replicated part of leases: their commands in the log, and the table of the leases, their keys and the queue of
+//! each lock.
 //!
 //! The table knows no time. Ids are log indexes, and a lock belongs to the lowest id in its queue. So waiters are
 //! served in the order of the log, and each holder has a higher id than all holders before it.
 
-use super::lease_command::{GrantOutcome, LEASE_LEVEL, LeaseList, ListedLease};
+use super::command::Transaction;
 use crate::base::id::Incarnation;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of leases in a map, including those that wait for a lock. That is room for 256 hosts with 32 types
+/// Maximum number of leases in a map, including those that wait for a lock. That is enough for 256 hosts with 32 types
 /// of actors, each of which takes two.
 pub(super) const LEASES_MAX: usize = 16_384;
 const LEASES_MAX_AT_LEVEL_2: usize = 4096;
@@ -28,7 +29,7 @@ struct LeaseRecord {
 /// The table in a snapshot: each lease with its id and its keys.
 type StoredLeases = Vec<(u64, LeaseRecord, Vec<Bytes>)>;
 
-/// See the module.
+/// All leases of the map.
 #[derive(Default, PartialEq, Debug)]
 pub(super) struct LeaseTable {
     leases: BTreeMap<u64, LeaseRecord>,
@@ -189,5 +190,78 @@ fn hash(row: &impl Serialize) -> u64 {
     hash ^ hash >> 31
 }
 
+/// The cluster level from which the map knows leases.
+const LEASE_LEVEL: u8 = 2;
+/// The prefix of each lease command. It cannot begin a valid [`Transaction`], where it would decode as one condition of
+/// the nonexistent variant 127.
+const MARKER: &[u8] = b"\x01\x7flease";
+
+/// A change of the leases. The id of a lease is the index of its grant.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub(super) enum LeaseCommand {
+    /// Creates a lease. With a `lock`, the lease joins the queue of that lock. Replies with a [`GrantOutcome`].
+    Grant { holder: Incarnation, ttl_ms: u64, lock: Option<Bytes>, waits: bool },
+    /// Renews leases. Replies with the ids of those that still exist.
+    Renew(Vec<u64>),
+    /// Ends a lease at its holder's request.
+    Release(u64),
+    /// Ends each lease whose last renewal still has the given index.
+    Expire(Vec<(u64, u64)>),
+    /// A transaction whose keys end with the lease. Replies with its outcome, or `None` if the lease has ended.
+    Commit(u64, Transaction),
+}
+
+impl LeaseCommand {
+    pub(super) fn encode(&self) -> Bytes {
+        // Encoding plain values into memory cannot fail.
+        postcard::serialize_with_flavor(self, MARKER.to_vec()).unwrap_or_default().into()
+    }
+
+    pub(super) fn decode(command: &[u8]) -> Option<Self> {
+        postcard::from_bytes(command.strip_prefix(MARKER)?).ok()
+    }
+}
+
+/// The reply to [`LeaseCommand::Grant`].
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum GrantOutcome {
+    /// The lease exists. It is queued if an older lease has its lock.
+    Granted { id: u64, is_queued: bool },
+    /// Another lease has the lock, and the command does not wait.
+    Taken,
+    /// The map has too many leases.
+    Full,
+}
+
+/// All leases of a replica, in the order of their ids.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct LeaseList {
+    /// Changes with the list, and is 0 for the empty list.
+    pub(super) hash: u64,
+    pub(super) leases: Vec<ListedLease>,
+}
+
+impl LeaseList {
+    pub(super) fn get(&self, id: u64) -> Option<&ListedLease> {
+        self.leases.get(self.leases.binary_search_by_key(&id, |lease| lease.id).ok()?)
+    }
+}
+
+/// A lease in a [`LeaseList`].
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct ListedLease {
+    pub(super) id: u64,
+    pub(super) holder: Incarnation,
+    pub(super) ttl_ms: u64,
+    /// The index of the last renewal, or of the grant.
+    pub(super) renewed: u64,
+    pub(super) is_queued: bool,
+}
+
 #[cfg(test)]
-crate::base::codec::pinned::pinned!(map_lease_snapshot: StoredLeases);
+mod snapshot_bytes {
+    crate::base::codec::pinned::pinned!(map_lease_snapshot: super::StoredLeases);
+}
+
+#[cfg(test)]
+crate::base::codec::pinned::pinned!(map_leases: LeaseCommand, GrantOutcome);

@@ -27,13 +27,11 @@
 mod command;
 mod component;
 mod lease_calls;
-mod lease_command;
 mod lease_expiry;
 mod lease_keeper;
 mod lease_relay;
 mod lease_signal;
 mod lease_table;
-mod stray_leases;
 mod table;
 
 use crate::base::id::Kind;

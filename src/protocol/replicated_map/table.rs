@@ -3,8 +3,7 @@
 use super::command::{
     Condition, KeyChange, KeyPage, KeyValue, MapChanges, MapQuery, Operation, Transaction, TxnError, TxnOutcome,
 };
-use super::lease_command::LeaseCommand;
-use super::lease_table::LeaseTable;
+use super::lease_table::{LeaseCommand, LeaseTable};
 use crate::base::codec::{item_length, put_head, put_item};
 use crate::protocol::replicated_log::{
     FencingToken, LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork, StateMachine, read_items,
@@ -33,7 +32,7 @@ struct StoredValue {
     version: u64,
 }
 
-/// See the module.
+/// The replicated state of the map.
 pub struct MapState {
     entries: BTreeMap<Bytes, StoredValue>,
     bytes: usize,
@@ -42,7 +41,7 @@ pub struct MapState {
     history: VecDeque<KeyChange>,
     history_bytes: usize,
     /// All changes after this index are in the history.
-    told_from: u64,
+    history_from: u64,
     /// See [`StateMachine::undecodable`]. Not part of the replicated state.
     undecodable: u64,
     /// See [`StateMachine::refused_for_room`]. Not part of the replicated state.
@@ -69,7 +68,7 @@ impl MapState {
             hash: 0,
             history: VecDeque::new(),
             history_bytes: 0,
-            told_from: 0,
+            history_from: 0,
             undecodable: 0,
             refused_for_room: 0,
             leases: LeaseTable::default(),
@@ -171,7 +170,7 @@ impl MapState {
                 (self.get(key), self.entries.get(key).is_some_and(|held| held.value == *value))
             }
             Condition::NoneWithPrefix(prefix) => {
-                let first = self.behind(prefix, None).next();
+                let first = self.entries_after(prefix, None).next();
                 let holds = first.is_none();
                 (first, holds)
             }
@@ -188,7 +187,7 @@ impl MapState {
     }
 
     /// Returns the entries with `prefix` whose keys follow `after`.
-    fn behind<'a>(&'a self, prefix: &'a Bytes, after: Option<&Bytes>) -> impl Iterator<Item = KeyValue> + 'a {
+    fn entries_after<'a>(&'a self, prefix: &'a Bytes, after: Option<&Bytes>) -> impl Iterator<Item = KeyValue> + 'a {
         let from = match after.filter(|after| *after >= prefix) {
             Some(after) => Bound::Excluded(after.clone()),
             None => Bound::Included(prefix.clone()),
@@ -211,27 +210,27 @@ impl MapState {
             self.hash = self.hash.wrapping_sub(hash(&key, before));
         }
         if value.is_some() || before.is_some() {
-            self.tell(KeyChange { index, key, value });
+            self.record_change(KeyChange { index, key, value });
         }
     }
 
-    fn tell(&mut self, change: KeyChange) {
-        self.history_bytes += told_bytes(&change);
+    fn record_change(&mut self, change: KeyChange) {
+        self.history_bytes += change_bytes(&change);
         self.history.push_back(change);
         while self.history.len() > HISTORY_MAX || self.history_bytes > HISTORY_BYTES_MAX {
             // Drop all changes of an index together, so that watches see only whole transactions.
             let Some(index) = self.history.front().map(|change| change.index) else { break };
             while let Some(gone) = self.history.pop_front_if(|change| change.index == index) {
-                self.history_bytes -= told_bytes(&gone);
+                self.history_bytes -= change_bytes(&gone);
             }
-            self.told_from = index;
+            self.history_from = index;
         }
     }
 
     fn list(&self, prefix: &Bytes, after: Option<&Bytes>, limit: u32) -> KeyPage {
         let limit = (limit as usize).clamp(1, ANSWER_MAX);
         let (mut page, mut bytes) = (KeyPage::default(), 0);
-        for entry in self.behind(prefix, after) {
+        for entry in self.entries_after(prefix, after) {
             if page.entries.len() == limit || bytes > ANSWER_BYTES {
                 page.more = true;
                 break;
@@ -243,7 +242,7 @@ impl MapState {
     }
 
     fn watch(&self, applied: u64, prefix: &Bytes, after: u64, limit: u32) -> Option<MapChanges> {
-        if after < self.told_from || after > applied {
+        if after < self.history_from || after > applied {
             return Some(MapChanges::Gone { oldest: applied });
         }
         let limit = (limit as usize).clamp(1, ANSWER_MAX);
@@ -255,7 +254,7 @@ impl MapState {
                 through = last;
                 break;
             }
-            bytes += told_bytes(change);
+            bytes += change_bytes(change);
             changes.push(change.clone());
         }
         (!changes.is_empty()).then_some(MapChanges::Changes { changes, through })
@@ -270,7 +269,7 @@ fn size(key: &Bytes, value: &Bytes) -> usize {
     key.len() + value.len() + ENTRY_BYTES
 }
 
-fn told_bytes(change: &KeyChange) -> usize {
+fn change_bytes(change: &KeyChange) -> usize {
     size(&change.key, change.value.as_ref().unwrap_or(&Bytes::new()))
 }
 
@@ -328,15 +327,16 @@ impl MachineReader for MapState {
     }
 
     fn finish(self: Box<Self>, index: u64) -> Box<dyn StateMachine> {
-        Box::new(MapState { told_from: index, ..*self })
+        Box::new(MapState { history_from: index, ..*self })
     }
 }
 
-/// From this level on, the claim of a leader needs no room in the budget.
+/// From this level on, the write with which an election records its leader ignores the memory limit.
 const FREE_CLAIM_LEVEL: u8 = 3;
 const CLAIM_BYTES_MAX: usize = 1024;
 
-/// Returns whether a transaction only names the elected leader. That leader may be the one who makes room.
+/// Returns whether a transaction only records the elected leader. It must succeed in a full map, because that leader
+/// may be the one who deletes data.
 fn is_claim(transaction: &Transaction) -> bool {
     matches!(&transaction.operations[..], [Operation::Put(key, value)] if key == super::LEADER_KEY && value.len() <= CLAIM_BYTES_MAX)
 }
@@ -393,7 +393,7 @@ impl StateMachine for MapState {
 
     fn restore(&mut self, index: u64, snapshot: &[u8]) -> Result<(), String> {
         let MapState { undecodable, refused_for_room, .. } = *self;
-        *self = MapState { told_from: index, undecodable, refused_for_room, ..self.emptied() };
+        *self = MapState { history_from: index, undecodable, refused_for_room, ..self.emptied() };
         self.read(snapshot, true).map(drop)
     }
 
@@ -414,7 +414,7 @@ impl StateMachine for MapState {
         self.leases.holds(token.key(), token.number()) || planted!(self.mutant, FenceIgnored)
     }
 
-    /// Leases are few, and actors need them to read and to delete.
+    /// Only puts need space. Lease commands are small, and actors need their leases even to read and to delete.
     fn needs_room(&self, command: &[u8]) -> bool {
         let transaction: Option<Transaction> = match LeaseCommand::decode(command) {
             Some(LeaseCommand::Commit(_, transaction)) => Some(transaction),

@@ -54,7 +54,7 @@ fn an_ordinary_snapshot_does_not_take_the_room_of_the_compaction() {
     }
 }
 
-/// Free space after a restart may be the room of a released ballast, which a whole segment would take.
+/// Free space after a restart may be the room of a released disk reserve, which a whole segment would take.
 #[test]
 fn segments_stay_small_after_a_restart_on_a_full_disk() {
     for (seed, space) in (0..).zip((400_000..600_000).step_by(20_000)) {
@@ -71,7 +71,7 @@ fn segments_stay_small_after_a_restart_on_a_full_disk() {
 
 const KEYS: u32 = 30;
 
-/// Leaves a stopped node as a crash in a compaction does: the older files are there, and the ballast's room is used.
+/// Leaves a stopped node as a crash in a compaction does: the older files are there, and the disk reserve's room is used.
 fn interrupted(seed: u64, mutant: Option<Mutant>) -> (World, NodeIndex) {
     let (mut world, node) = started(seed, 10 << 20, mutant);
     // Overwriting makes the last two snapshots equally large.
@@ -119,7 +119,7 @@ fn complete_snapshots(world: &mut World, node: NodeIndex) -> Vec<(String, u64)> 
 
 /// Proposes a transaction every 20 ms, until a compaction has put its snapshot beside the older files.
 fn run_into_compaction(world: &mut World, node: NodeIndex, transaction: impl Fn(u32) -> Transaction) {
-    // Only a compaction releases the ballast, and no ordinary snapshot is written after that.
+    // Only a compaction releases the disk reserve, and no ordinary snapshot is written after that.
     let mut before: Option<Vec<(String, u64)>> = None;
     for step in 0..200_000 {
         if step % 100 == 0 {

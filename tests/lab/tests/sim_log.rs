@@ -194,7 +194,7 @@ fn a_voter_that_has_just_stalled_does_not_count_for_a_removal() {
     };
     assert_eq!((0..10).find(|seed| stops_writing(*seed, Config::default)), None);
     assert!(
-        (0..10).any(|seed| stops_writing(seed, || Config { mutant: Some(Mutant::NoRollCall), ..Config::default() }))
+        (0..10).any(|seed| stops_writing(seed, || Config { mutant: Some(Mutant::NoQuorumProbe), ..Config::default() }))
     );
 }
 

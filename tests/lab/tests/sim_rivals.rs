@@ -104,7 +104,7 @@ fn a_fence_stops_only_a_side_without_writes_and_a_trial_never_stops_its_source()
 
 #[test]
 fn a_first_node_with_an_empty_folder_stops_when_its_cluster_finds_it() {
-    for (seed, mutant) in (0..).zip([None, Some(Mutant::RivalsIgnored)].repeat(3)) {
+    for (seed, mutant) in (0..).zip([None, Some(Mutant::SplitBrainIgnored)].repeat(3)) {
         let mut cluster = Cluster::new(seed, 3, mutant);
         cluster.world.partition(&[A]);
         cluster.restart(&[A], false);

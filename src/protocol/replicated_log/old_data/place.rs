@@ -8,8 +8,7 @@
 //! ```
 
 use super::super::extent::EXTENT;
-use super::super::lineage::Lineage;
-use super::super::witness_file::{Doubt, FileFacts, Record};
+use super::super::witness_file::{Doubt, FileFacts, Lineage, Record};
 
 pub(in crate::protocol::replicated_log) const PLACE: &str = "PLACE";
 

@@ -3,8 +3,8 @@
 use super::*;
 use crate::component::{DiskOp, Token};
 use crate::protocol::replicated_log::engine::normal;
-use crate::protocol::replicated_log::snapshot_meta::GroupConfig;
 use crate::protocol::replicated_log::wal::{DiskSubmit, Wal, number};
+use crate::protocol::replicated_log::wire::GroupConfig;
 use proptest::prelude::*;
 
 const REPLICA: u64 = 7;

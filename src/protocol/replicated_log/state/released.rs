@@ -1,7 +1,7 @@
 //! The bytes of entries and snapshots at each level, beginning with a log of a cloud that c7e58cf has written.
 
 use super::super::record::{self, WalRecord};
-use super::super::state_reader::StateReader;
+use super::super::snapshot::StateReader;
 use super::super::wire::EntryKind;
 use super::super::{read_identity, snapshot};
 use super::*;

@@ -1,4 +1,4 @@
-use super::super::lease_command::GrantOutcome;
+use super::super::lease_table::GrantOutcome;
 use super::*;
 use proptest::prelude::*;
 

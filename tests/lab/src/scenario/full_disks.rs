@@ -53,7 +53,7 @@ impl Scenario for FullDisks {
 
     fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut world = World::with_separate_randomness(setup.seed);
-        let (snapshot_bytes, mutant) = (world.rng().u64(20_000..300_000), planted.map(|_| Mutant::NoBallast));
+        let (snapshot_bytes, mutant) = (world.rng().u64(20_000..300_000), planted.map(|_| Mutant::NoDiskReserve));
         let config = log::Config { segment_bytes: SEGMENT_BYTES, snapshot_bytes, mutant, ..log::Config::default() }
             .machine(CHANNEL, || Box::new(MapState::default()));
         let stack =
@@ -89,7 +89,7 @@ impl FullRun<'_> {
         let mut failures = 0;
         for write in 0.. {
             if outsider_comes == Some(write) {
-                // A compaction sets the ballast free. A program that takes it at that moment is outside the promise.
+                // A compaction sets the disk reserve free. A program that takes it at that moment is outside the promise.
                 self.world.run_for(millis(3000));
                 *self.counts.entry("disks filled from outside").or_default() += 1;
                 self.as_outsider(&DiskOp::Append { name: "file".into(), bytes: vec![1; 1 << 20].into() });
@@ -100,7 +100,7 @@ impl FullRun<'_> {
                 Err(error) if failures == 30 => {
                     return Err(Violation::new(WAY_OUT, format!("no refusal, but: {error}")));
                 }
-                // A minority without ballast fails each write, but another node takes the next one.
+                // A minority without disk reserve fails each write, but another node takes the next one.
                 done => failures = if done.is_ok() { 0 } else { failures + 1 },
             }
             self.may_crash(60);
@@ -140,7 +140,7 @@ impl FullRun<'_> {
         }
         let node = self.any_node();
         self.world.run_until(|world| world.has_unsynced_writes(node), millis(1500));
-        // No file system gives a block to two files. The simulated one would, if a crash undid a release of the ballast.
+        // No file system gives a block to two files. The simulated one would, if a crash undid a release of the disk reserve.
         for node in self.world.all() {
             for op in [DiskOp::Sync { name: "ballast".into() }, DiskOp::SyncDir { name: String::new() }] {
                 let _ = self.world.use_disk(node, Kind::of(log::NAME), op); // it may be used up
@@ -166,7 +166,7 @@ impl FullRun<'_> {
         done
     }
 
-    /// Tries the nodes in turn, because a minority may have used up its ballast. Chance could pick only that minority.
+    /// Tries the nodes in turn, because a minority may have used up its disk reserve. Chance could pick only that minority.
     fn insist<T>(
         &mut self,
         what: &str,

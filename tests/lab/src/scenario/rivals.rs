@@ -50,7 +50,7 @@ impl Scenario for Rivals {
 
     fn play(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut world = World::with_separate_randomness(setup.seed);
-        let (claim_wait, mutant) = (millis(3000) * world.rng().u32(..2), planted.map(|_| Mutant::RivalsIgnored));
+        let (claim_wait, mutant) = (millis(3000) * world.rng().u32(..2), planted.map(|_| Mutant::SplitBrainIgnored));
         let config =
             Config { claim_wait, mutant, ..Config::default() }.machine(CHANNEL, || Box::new(MapState::default()));
         let next_group: Arc<Mutex<Option<NewGroup>>> = Arc::default();

@@ -1,15 +1,20 @@
-//! Two clusters are *rivals* if a node of one answers at a member's address of the other. At most one may serve.
+//! Detects a split brain, and fences the side that can safely be stopped.
+//!
+//! Two clusters are *rivals* if a node of one answers at a member's address of the other. That happens if a wiped node
+//! founds a new cluster, or if the old cluster returns after a recovery. Nodes exchange a [`ClusterClaim`] in each
+//! handshake. At most one of the rivals may serve.
 //!
 //! | side | is fenced if |
 //! |---|---|
 //! | a cluster that was declared lost | it finds its successor, and has taken no write since its last full stop |
-//! | a cluster that has never taken a write, or a lone founder without data | a cluster with a majority looks for its member there |
+//! | a cluster that has never taken a write, or a single founder without data | a cluster with a majority expects one of its members at that address |
 //!
-//! So a fence never stops a cluster in which users store data. If both sides have such writes, both report it, and the
-//! operator chooses. A fenced replica serves nothing and keeps its data. The file `FENCE` makes that last over restarts.
+//! So a fence never stops a cluster in which users are storing data. If both sides have such writes, both report it,
+//! and the operator chooses. A fenced replica serves nothing and keeps its data. The file `FENCE` keeps it fenced
+//! across restarts.
 //!
-//! A copy of a member's directory is the rival of its own cluster. Its node stops, or it would get the member's vote at the
-//! member's next restart, without the entries that the member has stored since.
+//! A second node that runs on a copy of a member's directory is fenced too, and stops. Otherwise it would get the
+//! member's vote at the member's next restart, without the entries that the member has stored since.
 
 use super::signal::{Halt, Host};
 use crate::base::error::Fault;
@@ -69,7 +74,8 @@ struct Meeting {
     at: Time,
 }
 
-/// Returns whether the cluster `own` stops for `other`. The flags say which has found a member's place taken.
+/// Returns whether the cluster `own` is fenced in favour of `other`. `own_finds`: `own` has found a node of `other` at
+/// the address of one of its members. `other_finds`: the reverse.
 fn yields(own: &ClusterClaim, other: &ClusterClaim, own_finds: bool, other_finds: bool) -> bool {
     if own.ignores == other.cluster || other.fenced_by.is_some() {
         return false;
@@ -81,16 +87,16 @@ fn yields(own: &ClusterClaim, other: &ClusterClaim, own_finds: bool, other_finds
     other_finds && own.is_unused && other.has_majority && (own.replaces.is_none() || other.has_written)
 }
 
-/// See the module.
+/// This replica's claim, the claims of the nodes that it has met, and its fence.
 #[derive(Default)]
-pub(super) struct Rivals {
+pub(super) struct SplitBrainGuard {
     /// `None` until the directory is loaded.
     own: Option<ClusterClaim>,
     /// The cluster of the directory. A peer can disable the replica before its first claim.
     loaded: Option<u64>,
     /// Whether the directory is a copy, which does not claim to be a member.
     is_copy: bool,
-    /// The peers to which the present claim was sent.
+    /// The peers to which the current claim was sent.
     told: BTreeSet<NodeId>,
     meetings: BTreeMap<(NodeId, Contact), Meeting>,
     fence: Option<ClusterFence>,
@@ -107,7 +113,7 @@ fn stop_as_copy(cause: &str) -> Halt {
     )))
 }
 
-impl Rivals {
+impl SplitBrainGuard {
     /// Takes the file of a directory that holds the data of `cluster`.
     ///
     /// # Errors
@@ -141,7 +147,7 @@ impl Rivals {
     }
 
     /// # Errors
-    /// The operation was the write of [`Rivals::runs_twice`], and the node stops.
+    /// The operation was the write of [`SplitBrainGuard::runs_twice`], and the node stops.
     pub(super) fn disk_done(&self, token: Token) -> Result<(), Halt> {
         self.stopping.as_ref().filter(|it| it.0 == token).map_or(Ok(()), |(_, cause)| Err(stop_as_copy(cause)))
     }
@@ -170,7 +176,8 @@ impl Rivals {
         self.own.as_ref().filter(|_| self.told.insert(peer)).cloned()
     }
 
-    /// Completes the claim of a running replica with what its peers know, and judges each meeting.
+    /// Completes the claim of a running replica with what its peers know, and checks it against each other cluster's
+    /// claim.
     ///
     /// # Errors
     /// The replica is fenced now.
@@ -186,27 +193,28 @@ impl Rivals {
             *contact != Contact::Linked || peers.get(*node).is_some_and(|peer| peer.connected)
         };
         let present = || self.meetings.iter().filter(|(key, _)| is_present(key));
-        let fellows =
+        let own_peers =
             || present().filter(|((_, how), met)| *how == Contact::Linked && met.claim.cluster == own.cluster);
         let replicas =
-            fellows().filter(|((node, _), met)| met.claim.members.contains(node)).map(|((node, _), _)| *node);
+            own_peers().filter(|((node, _), met)| met.claim.members.contains(node)).map(|((node, _), _)| *node);
         own.has_majority = 2 * replicas.chain([me]).filter(|node| voters.contains(node)).count() > voters.len();
-        own.has_written |= fellows().map(|(_, met)| &met.claim).chain(&self.own).any(|claim| claim.has_written);
+        own.has_written |= own_peers().map(|(_, met)| &met.claim).chain(&self.own).any(|claim| claim.has_written);
         own.ignores = self.fence.as_ref().map(|fence| fence.rival);
 
-        let mut fence = fellows().find_map(|(_, met)| {
+        let mut fence = own_peers().find_map(|(_, met)| {
             let rival = met.claim.fenced_by.filter(|rival| own.ignores != Some(*rival) && !own.has_written)?;
             Some((rival, format!("{} has met a cluster that serves in the place of this one", met.name)))
         });
-        let misses_member = own.members.is_empty() || fellows().count() + 1 < own.members.len();
+        let misses_member = own.members.is_empty() || own_peers().count() + 1 < own.members.len();
         (self.conflicts, self.split) = (Vec::new(), None);
         for ((node, contact), Meeting { name, claim, .. }) in present().filter(|(_, met)| own.differs_from(&met.claim))
         {
             let finds = own.members.contains(node) && *contact != Contact::Accepted;
             let is_found = claim.members.contains(&me) && *contact != Contact::Dialled;
-            // The folder of a removed member can be recovered, too. Then neither side lists the other.
-            let is_heir: bool = claim.replaces == own.cluster || own.replaces == claim.cluster;
-            let are_rivals: bool = finds || is_found || is_heir && *contact == Contact::Linked;
+            // A cluster can also be recovered from the directory of a removed member. Then neither side lists the
+            // other, and only `replaces` links them.
+            let is_successor: bool = claim.replaces == own.cluster || own.replaces == claim.cluster;
+            let are_rivals: bool = finds || is_found || is_successor && *contact == Contact::Linked;
             if yields(&own, claim, finds, is_found) {
                 fence = claim.cluster.zip(Some(match claim.replaces == own.cluster {
                     true => {
@@ -221,7 +229,8 @@ impl Rivals {
                     "{name} misses this node in a cluster with other data: check that this node's disk is mounted"
                 ));
             } else if is_found && own.predecessors.is_empty() && !claim.is_trial_of(&own) {
-                // One node without a majority must not fail the health of a cluster. But it may have the only real data.
+                // Report a conflict but no split brain: one node without a majority must not make this cluster
+                // unhealthy. But it may hold the only real data.
                 self.conflicts.push(format!(
                     "{name} misses this node in a cluster with other data: keep {name}'s directory, and check which \
                      data is the right one"
@@ -250,8 +259,12 @@ impl Rivals {
         self.announce(ClusterClaim { cluster, fenced_by: fence.map(|it| it.rival), ..ClusterClaim::default() }, cx);
     }
 
-    /// Makes the claim of a copy that waits for its judgement. It misses the other `members`, but counts for no majority.
-    pub(super) fn hold_copy(&mut self, members: impl Iterator<Item = NodeId>, cx: &mut Context<'_, impl Host>) {
+    /// Announces the claim of a quarantined directory. It expects the other `members`, but counts for no majority.
+    pub(super) fn announce_quarantine(
+        &mut self,
+        members: impl Iterator<Item = NodeId>,
+        cx: &mut Context<'_, impl Host>,
+    ) {
         self.is_copy = true;
         let members: Vec<NodeId> = members.filter(|node| *node != cx.me().node).collect();
         self.announce(ClusterClaim { cluster: self.loaded, members, ..ClusterClaim::default() }, cx);
@@ -273,7 +286,7 @@ impl Rivals {
         self.split.iter().chain(&self.conflicts).cloned()
     }
 
-    /// Describes a rival because of which clients must not trust this node.
+    /// Describes a split brain because of which clients must not trust this node.
     pub(super) fn split(&self) -> Option<String> {
         self.split.clone()
     }

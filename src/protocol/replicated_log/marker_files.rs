@@ -1,21 +1,12 @@
-//! The two small files that say how a directory must be read.
-//!
-//! `FORMAT` names the lowest level that a program must know. `LIMITS` holds the limits by which the entries of level 1
-//! were decided. The releases of level 1 wrote no `LIMITS`, so the first start records the configured values.
-//! These may be wrong. So the file also names the snapshot from which that start has replayed:
-//!
-//! ```text
-//!   documents.bytes_max = 1073741824
-//!   replay_from = 1
-//! ```
-//!
-//! While that line exists, the snapshot and all later entries stay, and each start replays them. So the operator can
-//! correct a value. The line goes when a replay has refused nothing for lack of room, or when the level rises.
+//! The small text files beside the log: `FORMAT` and `LIMITS` ([`DirectoryMarkers`]), [`IDENTITY`], and `NAMES`
+//! ([`Names`]).
 
 use super::level::Limits;
 use super::signal::Host;
 use super::state::ReplicatedState;
+use crate::base::id::NodeId;
 use crate::component::{Context, DiskDone, DiskOp, Token};
+use std::collections::BTreeMap;
 use std::io;
 
 /// The file in the log's directory that names the lowest level that a program must know.
@@ -24,9 +15,23 @@ pub const FORMAT: &str = "FORMAT";
 pub const LIMITS: &str = "LIMITS";
 const REPLAY_FROM: &str = "replay_from";
 
-/// See the module.
+/// The files `FORMAT` and `LIMITS`, which say how a directory must be read.
+///
+/// `FORMAT` names the lowest cluster level that a program must know. `LIMITS` holds the limits with which the entries
+/// of level 1 were applied. The releases of level 1 wrote no `LIMITS`, so the first start of a later program records
+/// the configured values. These may be wrong, so the file also names the snapshot from which that start has replayed
+/// the log:
+///
+/// ```text
+///   documents.bytes_max = 1073741824
+///   replay_from = 1
+/// ```
+///
+/// While that line exists, the snapshot and all later entries are kept, and each start replays them. So the operator
+/// can still correct a value. The line is removed when a replay has refused no write because of a limit, or when the
+/// level rises.
 #[derive(Default)]
-pub(super) struct FolderMarks {
+pub(super) struct DirectoryMarkers {
     /// The level that `FORMAT` had at the start.
     found_level: u8,
     /// The level that this incarnation has synced. An earlier sync may have failed.
@@ -56,7 +61,7 @@ pub(super) fn write_limits<'a>(lines: impl Iterator<Item = (&'a str, u64)>) -> D
     DiskOp::Replace { name: LIMITS.into(), bytes: text.into() }
 }
 
-impl FolderMarks {
+impl DirectoryMarkers {
     /// Reads `FORMAT`, or returns why a program that knows the levels up to `level_max` cannot use the directory.
     pub(super) fn read_format(&mut self, bytes: &[u8], level_max: u8) -> Result<(), String> {
         let level = format_level(bytes)
@@ -128,8 +133,8 @@ impl FolderMarks {
         self.replay_from.is_some() && self.replay_to.is_some()
     }
 
-    /// Judges the replay once it has ended. `log_end` is the last index of the log now, because a leader may have
-    /// replaced the last entries of the start with fewer ones.
+    /// Once the replay has ended, decides whether the recorded limits can be trusted. `log_end` is the current last
+    /// index of the log: a leader may have truncated the log since the start.
     pub(super) fn settle(&mut self, state: &ReplicatedState, log_end: u64, cx: &mut Context<'_, impl Host>) {
         if self.replay_from.is_none() || state.is_undecided() {
             return;
@@ -166,7 +171,8 @@ impl FolderMarks {
         self.guard(state).into_iter().chain(limits).collect()
     }
 
-    /// Closes the directory to programs below `level`. Returns the level that is durable so far.
+    /// Writes `level` to `FORMAT`, so that older programs refuse the directory. Returns the level that is durable so
+    /// far.
     pub(super) fn mark(&mut self, level: Option<u8>, cx: &mut Context<'_, impl Host>) -> u8 {
         if let Some(level) = level.filter(|level| *level > self.synced_level && self.marking.is_none()) {
             self.marking = Some((cx.disk(write_format(level.max(self.found_level))), level));
@@ -174,7 +180,7 @@ impl FolderMarks {
         self.synced_level
     }
 
-    /// Handles the end of a disk operation. Returns whether the operation was one of this machine.
+    /// Handles the end of a disk operation. Returns whether it was a write of these files.
     ///
     /// After a failure, a file has its old or its new content. Both are safe, and a later request or start tries again.
     pub(super) fn finished(&mut self, token: Token, result: &io::Result<DiskDone>) -> bool {
@@ -186,13 +192,87 @@ impl FolderMarks {
     }
 }
 
+/// The file in the log's directory that holds the replica's random id and its node's id. With it, a node detects
+/// another node's directory, and an emptied directory becomes a new replica.
+pub const IDENTITY: &str = "IDENTITY";
+
+/// Returns the node and the replica id in the content of the file [`IDENTITY`]; `None` if it is damaged.
+pub fn read_identity(bytes: &[u8]) -> Option<(NodeId, u64)> {
+    let (said, sum) = std::str::from_utf8(bytes).ok()?.split_once("sum ")?;
+    let mut numbers = said.lines().filter_map(|line| u64::from_str_radix(line.split_once(' ')?.1, 16).ok());
+    let identity = (NodeId(numbers.next()?), numbers.next()?);
+    (sum.trim() == format!("{:08x}", crc32c::crc32c(said.as_bytes()))).then_some(identity)
+}
+
+/// Returns the write of an identity to the file `name`.
+pub(super) fn write_identity(name: &str, node: NodeId, replica: u64) -> DiskOp {
+    let said = format!("node {:016x}\nreplica {replica:016x}\n", node.0);
+    let sum = crc32c::crc32c(said.as_bytes());
+    DiskOp::Replace { name: name.into(), bytes: format!("{said}sum {sum:08x}\n").into() }
+}
+
+pub(super) const NAMES: &str = "NAMES";
+/// Above this number of names, those of former members are dropped.
+const NAMES_MAX: usize = 256;
+
+/// The names of the members, as this replica last saw them. Operators need them most for nodes that are down.
+///
+/// The file `NAMES` has one line for each member, also for former ones, because a service may still list them. It is
+/// not part of the replicated state, and may be lost.
+#[derive(Default)]
+pub(super) struct Names {
+    names: BTreeMap<NodeId, String>,
+    writing: Option<Token>,
+}
+
+impl Names {
+    /// Reads the file, and skips damaged lines.
+    pub(super) fn read(bytes: &[u8]) -> Self {
+        let entry = |line: &str| {
+            let (id, name) = line.split_once(' ')?;
+            Some((NodeId(u64::from_str_radix(id, 16).ok()?), name.to_owned()))
+        };
+        Names { names: String::from_utf8_lossy(bytes).lines().filter_map(entry).collect(), writing: None }
+    }
+
+    /// Takes the names of the connected members, and stores any change.
+    pub(super) fn update(&mut self, members: impl Iterator<Item = NodeId>, own: &str, cx: &mut Context<'_, impl Host>) {
+        let name = |node: NodeId| match cx.members().get(node) {
+            Some(peer) => Some(peer.name.to_string()),
+            None if node == cx.me().node => Some(own.to_owned()),
+            None => self.names.get(&node).cloned(),
+        };
+        let mut names = if self.names.len() < NAMES_MAX { self.names.clone() } else { BTreeMap::new() };
+        names.extend(members.filter_map(|node| Some((node, name(node)?))));
+        if names != self.names && self.writing.is_none() {
+            let text: String = names.iter().map(|(node, name)| format!("{:016x} {name}\n", node.0)).collect();
+            self.writing = Some(cx.disk(DiskOp::Replace { name: NAMES.into(), bytes: text.into() }));
+            self.names = names;
+        }
+    }
+
+    /// Returns whether `token` belongs to the write of the file. A failed write only leaves older names.
+    pub(super) fn finished(&mut self, token: Token) -> bool {
+        self.writing.take_if(|writing| *writing == token).is_some()
+    }
+
+    /// Returns the name of a node, or else its id.
+    pub(super) fn of(&self, node: NodeId) -> String {
+        self.names.get(&node).cloned().unwrap_or_else(|| node.to_string())
+    }
+
+    pub(super) fn all(&self) -> &BTreeMap<NodeId, String> {
+        &self.names
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_newer_and_a_damaged_format_are_told_apart() {
-        let read = |text: &str| FolderMarks::default().read_format(text.as_bytes(), 1);
+        let read = |text: &str| DirectoryMarkers::default().read_format(text.as_bytes(), 1);
         assert_eq!(read("nodewright replicated log, version 1\n"), Ok(()));
         assert_eq!(
             read("nodewright replicated log, version 2\n"),
@@ -203,7 +283,7 @@ mod tests {
 
     #[test]
     fn limits_are_read_as_editors_save_them() {
-        let mut marks = FolderMarks::default();
+        let mut marks = DirectoryMarkers::default();
         assert_eq!(marks.read_limits("\u{feff}a.max=5 # was 4\r\n\r\n replay_from = 7".as_bytes()), Ok(()));
         assert_eq!((marks.limits(), marks.replay_from()), (&Limits::from([("a.max".into(), 5)]), Some(7)));
         assert!(marks.read_limits(b"\na.max = 5MiB").is_err_and(|why| why.contains("line 2")));

@@ -1,23 +1,24 @@
-//! Finds replicas of the same group whose histories differ.
+//! Detects replicas of one group whose logs or states have diverged.
 //!
-//! Consensus assumes that a majority keeps what it has synced. If older copies of their directories are put back, the
-//! same index and term can hold two different entries, and the engine does not notice. So each replica reports its
-//! [`Position`] at the first contact, and in each round after a change; in a crowd, in each second round. Only voters
-//! decide, so two learners report no changes to each other. Two replicas differ if:
+//! Raft assumes that a majority keeps what it has synced. If older copies of their directories are restored, the same
+//! index and term can hold two different entries, and the engine does not notice. So each replica reports its
+//! [`Position`] at the first contact, and in each round after a change (in a large cluster, in every second round).
+//! Only voters decide, so two learners report no changes to each other. Two replicas have diverged if:
 //!
 //! - they have committed different entries at one index, or
 //! - a leader lacks an entry that was committed in its own or an earlier term, or
 //! - their states have different hashes at one index.
 //!
-//! Replicas that differ exchange no entries and no votes, so both keep their data. The side with a majority goes on,
-//! and the other side is disabled. A difference within entries that a snapshot has replaced shows only in the hashes.
+//! Diverged replicas exchange no entries and no votes, so both keep their data. The side with a majority continues, and
+//! the other side is disabled. A difference within entries that a snapshot has replaced shows only in the hashes, which
+//! [`StateHashes`] also compares at fixed indexes.
 
 use super::engine::Engine;
 use super::group::Group;
-use super::message::{LogMessage, Position};
+use super::message::{LogMessage, Message, Position};
 use super::signal::Host;
 use super::state::ReplicatedState;
-use crate::component::{Context, SMALL_CLUSTER_MAX};
+use crate::component::{Context, Lane, SMALL_CLUSTER_MAX, To};
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
@@ -25,7 +26,7 @@ use std::ops::RangeBounds;
 /// within 3 rounds, and an election takes up to 4.
 const ROUNDS_TO_YIELD: u32 = 10;
 
-/// See the module.
+/// The positions that the peers have reported, and the peers that have diverged from this replica.
 #[derive(Default)]
 pub(super) struct Histories {
     /// The newest report of each replica.
@@ -77,7 +78,7 @@ impl Histories {
         cx: &mut Context<'_, impl Host>,
     ) {
         let now = position(engine, state);
-        // The renewals of a crowd change the position in each round.
+        // In a large cluster, lease renewals change the position in every round, so report only in every second one.
         self.skips_round = state.members.len() > SMALL_CLUSTER_MAX && !self.skips_round;
         if self.skips_round || self.reported.replace(now) == Some(now) {
             return;
@@ -102,7 +103,7 @@ impl Histories {
     /// Records a peer's report for the next comparison.
     pub(super) fn record(&mut self, replica: u64, position: Position) {
         self.positions.insert(replica, position);
-        // The first index stays, because a replica that lags under load would never reach the newest.
+        // Keep an older awaited index, because a replica that lags under load would never reach the newest one.
         if let Some(state) = position.state {
             self.awaited.entry(replica).or_insert(state);
         }
@@ -198,4 +199,66 @@ impl Histories {
 
 fn contradicts(state: &ReplicatedState, (index, hash): (u64, u64)) -> bool {
     index == state.applied && !state.is_undecided() && hash != state.hash()
+}
+
+/// Number of entries between two comparisons of the replicas' states.
+const HASH_EVERY: u64 = 64;
+/// Indexes for which hashes are kept.
+const HASHES_MAX: usize = 16;
+
+/// Compares the hashes of the replicas' states at every 64th index. Holds the newest hashes, by index and replica.
+#[derive(Default)]
+pub(super) struct StateHashes {
+    hashes: BTreeMap<u64, BTreeMap<u64, u64>>,
+    /// Whether two hashes for one index have ever differed. Until then, each flush saves the search.
+    have_differed: bool,
+}
+
+impl StateHashes {
+    /// Records the hash of the replica `me`, if its state is at a comparison point. A voter sends its hash to all
+    /// members; the hashes of learners decide nothing.
+    pub(super) fn share(&mut self, me: u64, state: &ReplicatedState, peers: &Group, cx: &mut Context<'_, impl Host>) {
+        if state.applied.is_multiple_of(HASH_EVERY) && !state.is_undecided() {
+            let (index, hash, group) = (state.applied, state.hash(), state.founders.group());
+            self.record(me, index, hash);
+            if !state.conf.votes(me) {
+                return;
+            }
+            for peer in state.members.keys().filter_map(|id| peers.incarnation(*id)) {
+                cx.send(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hash { group, index, hash }));
+            }
+        }
+    }
+
+    /// Records a replica's state hash. Returns false if `index` is not a comparison point.
+    pub(super) fn record(&mut self, replica: u64, index: u64, hash: u64) -> bool {
+        let sound = index.is_multiple_of(HASH_EVERY);
+        if sound {
+            let known = self.hashes.entry(index).or_default();
+            self.have_differed |= known.values().any(|other| *other != hash);
+            known.insert(replica, hash);
+            while self.hashes.len() > HASHES_MAX {
+                self.hashes.pop_first();
+            }
+        }
+        sound
+    }
+
+    /// Returns an index at which a majority agrees on a different hash than this replica.
+    /// Also returns an index at which all voters have reported and no hash has a majority.
+    pub(super) fn diverged(&self, me: u64, voters: &[u64]) -> Option<u64> {
+        if !self.have_differed {
+            return None;
+        }
+        let majority = voters.len() / 2 + 1;
+        let against = |hashes: &BTreeMap<u64, u64>| {
+            let own = hashes.get(&me).filter(|own| hashes.values().any(|hash| hash != *own))?;
+            let agree = |hash: &u64| voters.iter().filter(|voter| hashes.get(voter) == Some(hash)).count();
+            let spoken = voters.iter().filter(|voter| hashes.contains_key(voter)).count();
+            let outvoted = hashes.values().any(|hash| hash != own && agree(hash) >= majority);
+            let split = spoken == voters.len() && agree(own) < majority;
+            (outvoted || split).then_some(())
+        };
+        self.hashes.iter().find(|(_, hashes)| against(hashes).is_some()).map(|(index, _)| *index)
+    }
 }

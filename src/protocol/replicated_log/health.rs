@@ -1,17 +1,24 @@
-//! Reads the files of a running replica again. Otherwise damage would show only at the next start, perhaps on all
-//! nodes at once. The replica still has everything in memory, and writes its files anew.
+//! Watches the disk of a running replica, and reports the replica's health to the overview.
+//!
+//! The [`Scrubber`] finds damaged files, and the [`DiskProbe`] finds a disk that has stopped working. [`proof`] sums
+//! up.
 
 use super::config::Config;
 use super::extent::{EXTENT, Extent};
-use super::folder_marks::{FORMAT, format_level};
-use super::identity::{IDENTITY, read_identity};
-use super::load_directory::snapshot_name;
-use super::read_errors::{ReadErrors, Reading};
+use super::load_directory::{ReadErrors, Reading, snapshot_name};
+use super::marker_files::{FORMAT, IDENTITY, format_level, read_identity};
+use super::message::Room;
+use super::persist_queue::PersistQueue;
 use super::record::{WalPosition, WalRecord, take};
 use super::signal::Host;
 use super::snapshot::Decoder;
+use super::snapshot_transfer::CatchUps;
+use super::snapshots::Snapshots;
+use super::state::ReplicatedState;
 use super::wal::{self, Wal};
-use crate::component::{Context, DiskDone, DiskOp, Token};
+use super::{DAMAGED, NAME};
+use crate::base::words::size;
+use crate::component::{Context, DiskDone, DiskOp, Proof, Token};
 use bytes::Bytes;
 use std::io;
 
@@ -41,13 +48,15 @@ impl NeededFile {
     }
 }
 
-/// See the module.
+/// Periodically reads the replica's files and verifies their checksums. Otherwise damage would show only at the next
+/// start, perhaps on all nodes at once. A running replica still has everything in memory, and can rewrite a damaged
+/// file.
 pub(super) struct Scrubber {
     replica: u64,
     /// The ticks between two rounds, and those since the last round.
     pause_ticks: u128,
     idle_ticks: u128,
-    /// The rest of the present round. The last file is being read.
+    /// The rest of the current round. The last file is being read.
     files: Vec<NeededFile>,
     progress: Progress,
     reading: Option<Token>,
@@ -55,7 +64,7 @@ pub(super) struct Scrubber {
     unchecked: Option<String>,
 }
 
-/// How far the present file is checked.
+/// How far the current file is checked.
 #[derive(Default)]
 struct Progress {
     offset: u64,
@@ -82,7 +91,7 @@ impl Scrubber {
     /// Begins the next read, if one is due. `snapshot` is the index of the newest one.
     pub(super) fn tick(&mut self, wal: &Wal, snapshot: u64, cx: &mut Context<'_, impl Host>) {
         self.idle_ticks += u128::from(self.files.is_empty());
-        // A warning must end soon after its cause.
+        // After a failed read, scrub 60 times as often, so that the warning ends soon after its cause.
         if self.files.is_empty() && self.idle_ticks > self.pause_ticks / if self.unchecked.is_some() { 60 } else { 1 } {
             use NeededFile::{Extent, Format, Identity, Segment, Snapshot};
             (self.idle_ticks, self.unchecked) = (0, None);
@@ -93,12 +102,12 @@ impl Scrubber {
         }
     }
 
-    /// Begins the next round as soon as the present one has ended.
+    /// Begins the next round as soon as the current one has ended.
     pub(super) fn hurry(&mut self) {
         self.idle_ticks = self.pause_ticks + 1;
     }
 
-    pub(super) fn unchecked(&self) -> Option<&str> {
+    fn unchecked(&self) -> Option<&str> {
         self.unchecked.as_deref()
     }
 
@@ -152,7 +161,7 @@ impl Scrubber {
                 *partial = [partial, bytes].concat().into();
                 while let Some((record, length)) = take(partial, 0, replica, end.segment) {
                     *partial = partial.slice(length..);
-                    // Only this header knows where the segment before it ends.
+                    // Queue the previous segment now, because only this header says where it ends.
                     if let WalRecord::Header(header) = record {
                         self.files.splice(..0, header.after.map(NeededFile::Segment));
                     }
@@ -160,5 +169,99 @@ impl Scrubber {
                 (is_last || *offset == end.offset).then(|| *offset == end.offset && partial.is_empty())
             }
         }
+    }
+}
+
+/// Ticks between two checks, and until an unanswered check counts as hanging: 10 s.
+const PAUSE_TICKS: u32 = 400;
+/// Ticks until a failed check is repeated: 1 s.
+const RETRY_TICKS: u32 = 40;
+/// A file that never exists. Removing it needs no space and changes nothing, but only a writable disk allows it.
+const ABSENT: &str = "PULSE";
+
+/// Checks every 10 s that the disk still works. Otherwise an idle replica would count as healthy although its disk
+/// hangs, has become read-only, or has lost the directory.
+#[derive(Default)]
+pub(super) struct DiskProbe {
+    /// Ticks since the last check has begun.
+    ticks: u32,
+    reading: Option<Token>,
+    removing: Option<Token>,
+    /// The error of the last removal.
+    refusal: Option<String>,
+}
+
+impl DiskProbe {
+    /// Begins a check, if one is due.
+    pub(super) fn tick(&mut self, cx: &mut Context<'_, impl Host>) {
+        self.ticks = self.ticks.saturating_add(1);
+        if !self.is_checking() && self.ticks >= if self.refusal.is_some() { RETRY_TICKS } else { PAUSE_TICKS } {
+            self.ticks = 0;
+            self.reading = Some(cx.disk(DiskOp::read_uncached(IDENTITY, 0, 1)));
+            self.removing = Some(cx.disk(DiskOp::Remove { name: ABSENT.into() }));
+        }
+    }
+
+    pub(super) fn awaits(&self, token: Token) -> bool {
+        self.reading == Some(token) || self.removing == Some(token)
+    }
+
+    /// Takes the result of an operation. Returns whether the replica's files may be gone.
+    pub(super) fn finished(&mut self, token: Token, result: &io::Result<DiskDone>) -> bool {
+        if self.removing.take_if(|removing| *removing == token).is_some() {
+            let error = result.as_ref().err().filter(|error| error.kind() != io::ErrorKind::StorageFull);
+            self.refusal = error.map(|error| format!("the disk refuses changes: {error}"));
+            return false;
+        }
+        self.reading = None;
+        !matches!(result, Ok(DiskDone::Read(bytes)) if !bytes.is_empty())
+    }
+
+    /// Returns what is wrong with the disk.
+    pub(super) fn fault(&self) -> Option<&str> {
+        let hangs = self.is_checking() && self.ticks >= PAUSE_TICKS;
+        hangs.then_some("the disk has not answered for 10 s").or(self.refusal.as_deref())
+    }
+
+    fn is_checking(&self) -> bool {
+        self.reading.is_some() || self.removing.is_some()
+    }
+}
+
+/// Returns the health check of a running replica, for the overview: its worst finding. The overview itself sees whether
+/// the cluster has a leader.
+pub(super) fn proof(
+    (room, config): (Room, &Config),
+    log: &PersistQueue,
+    snapshots: &Snapshots,
+    scrubber: &Scrubber,
+    disk_probe: &DiskProbe,
+    catch_ups: &CatchUps,
+    state: Option<&ReplicatedState>,
+) -> Proof {
+    if room == Room::None || log.lacks_room() {
+        let next_step = match config.files.as_ref().map_or(0, |files| files.bytes_in(DAMAGED)) {
+            0 => "Delete data, or enlarge the disk.".into(),
+            bytes => {
+                format!("Delete data or the {} of old logs in {NAME}/{DAMAGED}, or enlarge the disk.", size(bytes))
+            }
+        };
+        Proof::fails(Proof::LOG, "the disk is full", &next_step)
+    } else if log.is_stalled() {
+        Proof::fails(Proof::LOG, "a write has waited for 10 s", "Check the disk.")
+    } else if let Some(fault) = disk_probe.fault() {
+        Proof::fails(Proof::LOG, fault, "Check the disk.")
+    } else if room == Room::Short || snapshots.is_repairing() {
+        Proof::pending(Proof::LOG)
+    } else if let Some(why) = scrubber.unchecked() {
+        Proof::warns(Proof::LOG, why, "Correct that before the node restarts.")
+    } else if let Some(budget) = state.and_then(ReplicatedState::tight_budget) {
+        let next_step = format!("Delete data, or run `nodewright limits --set {budget}=SIZE`.");
+        Proof::warns(Proof::LOG, &format!("{budget} is nearly or wholly used up"), &next_step)
+    } else if catch_ups.looping().next().is_some() {
+        let next_step = "Write less until it has caught up, or give it a faster link or disk.";
+        Proof::warns(Proof::LOG, "a follower gets one snapshot after the other", next_step)
+    } else {
+        Proof::works(Proof::LOG)
     }
 }
