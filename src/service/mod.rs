@@ -15,6 +15,9 @@ pub mod config;
 #[cfg(feature = "documents")]
 pub mod documents;
 mod extensions;
+#[cfg(test)]
+#[cfg(feature = "cloud")]
+mod released;
 #[cfg(feature = "ring")]
 pub mod ring;
 #[cfg(feature = "sharing")]

@@ -151,6 +151,9 @@ pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX, NumberedKeys};
 pub use pieces::{FieldPlace, Fields, Pieces};
 pub use signal::Timer;
 pub use split_brain::{ClusterFence, FENCE};
+#[cfg(test)]
+#[cfg(feature = "cloud")]
+pub(crate) use state::released;
 pub use state_image::{ImageHead, ImageReader, StateImage};
 pub use state_machine::{
     Allowance, LogId, MachineReader, Preparation, QueryJob, QueryOutcome, SnapshotWork, StateMachine, read_items,

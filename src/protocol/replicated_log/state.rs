@@ -715,4 +715,4 @@ mod tests;
 
 #[cfg(test)]
 #[cfg(feature = "cloud")]
-mod released;
+pub(crate) mod released;

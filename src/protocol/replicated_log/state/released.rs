@@ -1,13 +1,14 @@
 //! The bytes of entries and snapshots at each level, beginning with a log of a cloud that c7e58cf has written.
+//!
+//! That log has data of services, which the log must not import. So `service::released` has the tests, and passes in the
+//! services' state machines as `cloud`.
 
 use super::super::record::{self, WalRecord};
 use super::super::snapshot::StateReader;
 use super::super::wire::EntryKind;
 use super::super::{read_identity, snapshot};
 use super::*;
-use crate::protocol::replicated_map::{self, MapState, Transaction};
-use crate::service::documents::{self, DocumentState};
-use crate::service::sharing::directory::{self, DirectoryState};
+use crate::protocol::replicated_map::{self, Transaction};
 
 const ARCHIVE: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/folders/c7e58cf-cloud-3-killed-snapshot.tar.xz");
@@ -23,32 +24,23 @@ fn newest(prefix: &str) -> (u64, Bytes) {
     (number, tar(&["-xOf", ARCHIVE, name]).into())
 }
 
-fn cloud() -> Config {
-    Config::default()
-        .machine(replicated_map::CHANNEL, || Box::new(MapState::default()))
-        .machine(documents::CHANNEL, || Box::new(DocumentState::default()))
-        .machine(directory::CHANNEL, || Box::new(DirectoryState::default()))
-}
-
-fn released() -> (ReplicatedState, SnapshotMeta, Bytes) {
-    let (config, (_, file)) = (cloud(), newest("snapshot/0"));
+fn released(cloud: &Config) -> (ReplicatedState, SnapshotMeta, Bytes) {
+    let (_, file) = newest("snapshot/0");
     let (meta, bytes) = snapshot::decode(&file).expect(ADVICE);
-    (ReplicatedState::restored(&meta, bytes.into(), &Limits::new(), &config).expect(ADVICE), meta, file)
+    (ReplicatedState::restored(&meta, bytes.into(), &Limits::new(), cloud).expect(ADVICE), meta, file)
 }
 
-#[test]
-fn a_snapshot_of_level_1_has_the_bytes_of_the_release() {
-    let (state, meta, file) = released();
+pub(crate) fn a_snapshot_of_level_1_has_the_bytes_of_the_release(cloud: &Config) {
+    let (state, meta, file) = released(cloud);
     assert!(snapshot::encode(&meta, state.snapshot().0()) == file, "{ADVICE}");
 }
 
-#[test]
-fn each_machine_reads_the_snapshot_of_the_release_in_parts_of_any_size() {
-    let (whole, meta, file) = released();
+pub(crate) fn each_machine_reads_the_snapshot_of_the_release_in_parts_of_any_size(cloud: &Config) {
+    let (whole, meta, file) = released(cloud);
     let mut content = Vec::new();
     put_item(&mut content, |out| put_head(out, &meta));
     content.extend(whole.snapshot().0().into_vec());
-    let config = Config { snapshot_bytes: 0, ..cloud() };
+    let config = Config { snapshot_bytes: 0, ..cloud.clone() };
     for part_bytes in [7, 1000, content.len()] {
         let mut reader = StateReader::new(&config);
         content.chunks(part_bytes).for_each(|part| reader.push(part));
@@ -59,8 +51,7 @@ fn each_machine_reads_the_snapshot_of_the_release_in_parts_of_any_size() {
     }
 }
 
-#[test]
-fn entries_of_level_1_have_the_bytes_of_the_release() {
+pub(crate) fn entries_of_level_1_have_the_bytes_of_the_release(cloud: &Config) {
     let ((_, replica), (segment, file)) = (read_identity(&newest("IDENTITY").1).expect(ADVICE), newest("log/0"));
     let (mut written, mut channels) = (Vec::new(), BTreeSet::new());
     while let Some((record, _)) = record::take(&file, written.len(), replica, segment) {
@@ -74,12 +65,11 @@ fn entries_of_level_1_have_the_bytes_of_the_release() {
         }
     }
     assert!(file.starts_with(&written), "{ADVICE}");
-    assert!(channels.is_superset(&[replicated_map::CHANNEL, documents::CHANNEL, directory::CHANNEL].into()));
+    assert!(cloud.machines.keys().all(|channel| channels.contains(channel)));
 }
 
-#[test]
-fn level_2_keeps_its_entries_its_snapshot_and_its_hash() {
-    let (mut state, ..) = released();
+pub(crate) fn level_2_keeps_its_entries_its_snapshot_and_its_hash(cloud: &Config) {
+    let (mut state, ..) = released(cloud);
     let rules = Rules::new(2, [("documents.bytes_max".into(), 1 << 30)].into());
     let raise = RuleChange::RaiseLevel { rules, confirmed: state.members.keys().copied().collect() }.encode();
     let put = postcard::to_vec(&Transaction::default().put("k", "v")).unwrap();
