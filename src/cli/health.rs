@@ -6,7 +6,7 @@ use super::serving::folder_access::ServerAccess;
 use super::terminal::{Colour, Terminal};
 use super::values::duration;
 use crate::base::id::Kind;
-use crate::node::services::STATS;
+use crate::node::request_handlers::STATS;
 use crate::protocol::request::{Message, ReplyStatus};
 use crate::runtime::transport::Security;
 use crate::runtime::transport::client::ClientLink;

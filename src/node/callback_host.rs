@@ -3,33 +3,34 @@
 //! `app` is an ordinary component. Callbacks run on its thread (inline in the simulator), in order per origin and
 //! channel. A panic in a callback is caught and counted; in the simulator it ends the run. A slow callback delays
 //! other callbacks, and slows down senders through flow control. Heartbeats are not delayed.
+//!
+//! The callbacks outlive the node's incarnations in a `ClosureSlot`. A component borrows them for one run of inputs and
+//! then returns them. So two incarnations never run a callback at the same time, and no lock is taken per message.
+//!
+//! A stuck component cannot report anything itself, so a watchdog thread warns about callbacks that do not return.
 
-use super::callback_timer::CallbackTimer;
-use super::callbacks::{CallbackOutcome, Callbacks};
-use super::closure_slot::{BorrowedClosures, ClosureSlot};
-use super::message::{MessageBatch, MessageType};
-use super::message_body::BodyType;
-use super::online::Online;
-use super::peer_directory::PeerDirectory;
-pub use super::send_path::NAME;
+use super::message::{Message, MessageBatch, MessageType, TypedMessage};
+use super::message_body::{BodyType, MessageBody, decode};
+use super::peer_directory::{Online, PeerDirectory};
 use super::send_window::{SendWindows, as_callback};
-use super::sender::{NodeSender, Outgoing, Recipient};
-use crate::base::envelope::Content;
+use super::sending::{NAME, NodeSender, Outgoing, Recipient};
+use crate::base::envelope::{Content, Envelope};
 use crate::base::error::Fault;
-use crate::base::event::{AnyEvent, Event};
+use crate::base::event::{AnyEvent, Event, EventType};
 use crate::base::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::component::{
-    Context, Delivered, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, StartInfo, Target,
-    Timestamps, Undecodable,
+    Context, Delivered, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, RestartPolicy, RunMode,
+    StartInfo, Target, Timestamps, Undecodable,
 };
 use crate::protocol::delivery::Delivery;
 use crate::protocol::election::LeaderView;
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::Member;
+use crate::runtime::Handle;
 use bytes::Bytes;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The callbacks of one batch or event took longer than
@@ -94,50 +95,6 @@ pub(super) struct CallbackHost {
     online: Online,
     /// The events for the next flush: at most one for each message of this run of inputs.
     undecodable: Vec<Undecodable>,
-}
-
-/// Data shared by all messages of a batch.
-struct BatchInfo {
-    id: MessageId,
-    delivery: Option<Delivery>,
-    origin_name: Arc<str>,
-    /// Shared by the messages that callbacks receive. Dropped in each flush, so that an idle node
-    /// keeps no bytes of its last batch.
-    messages: Option<Arc<MessageBatch>>,
-}
-
-/// Counters shown by `inspect`.
-#[derive(Default)]
-struct CallbackCounts {
-    delivered: u64,
-    unknown: u64,
-    undecodable: u64,
-    slow: u64,
-}
-
-/// The callbacks, borrowed by this incarnation.
-struct BorrowedCallbacks {
-    callbacks: BorrowedClosures<Callbacks>,
-    panicked: u64,
-    /// A failed assertion in a simulated callback must fail the test.
-    simulated: bool,
-}
-
-impl BorrowedCallbacks {
-    /// Runs callbacks. A panic is caught, counted and logged.
-    fn call<R>(&mut self, what: &str, run: impl FnOnce(&mut Callbacks) -> R) -> Option<R> {
-        let callbacks = self.callbacks.get();
-        let result = as_callback(|| catch_unwind(AssertUnwindSafe(|| run(callbacks))));
-        match result {
-            Ok(result) => Some(result),
-            Err(panic) if self.simulated => resume_unwind(panic),
-            Err(_) => {
-                self.panicked += 1;
-                log::error!(target: "nodewright::app", "a callback panicked on {what} ({} so far)", self.panicked);
-                None
-            }
-        }
-    }
 }
 
 impl CallbackHost {
@@ -307,9 +264,7 @@ impl CallbackHost {
             cx.publish(SlowCallback { took, on });
         }
     }
-}
 
-impl CallbackHost {
     /// Publishes the list of online nodes if it is new.
     fn publish_online(&mut self, cx: &mut Context<'_, Self>) {
         let peer_directory = &self.recipe.shared.peer_directory;
@@ -400,5 +355,325 @@ impl NetComponent for CallbackHost {
 impl Drop for CallbackHost {
     fn drop(&mut self) {
         self.recipe.shared.windows.close(self.me);
+    }
+}
+
+/// Data shared by all messages of a batch.
+struct BatchInfo {
+    id: MessageId,
+    delivery: Option<Delivery>,
+    origin_name: Arc<str>,
+    /// Shared by the messages that callbacks receive. Dropped in each flush, so that an idle node
+    /// keeps no bytes of its last batch.
+    messages: Option<Arc<MessageBatch>>,
+}
+
+/// Counters shown by `inspect`.
+#[derive(Default)]
+struct CallbackCounts {
+    delivered: u64,
+    unknown: u64,
+    undecodable: u64,
+    slow: u64,
+}
+
+/// The callbacks, borrowed by this incarnation.
+struct BorrowedCallbacks {
+    callbacks: BorrowedClosures<Callbacks>,
+    panicked: u64,
+    /// A failed assertion in a simulated callback must fail the test.
+    simulated: bool,
+}
+
+impl BorrowedCallbacks {
+    /// Runs callbacks. A panic is caught, counted and logged.
+    fn call<R>(&mut self, what: &str, run: impl FnOnce(&mut Callbacks) -> R) -> Option<R> {
+        let callbacks = self.callbacks.get();
+        let result = as_callback(|| catch_unwind(AssertUnwindSafe(|| run(callbacks))));
+        match result {
+            Ok(result) => Some(result),
+            Err(panic) if self.simulated => resume_unwind(panic),
+            Err(_) => {
+                self.panicked += 1;
+                log::error!(target: "nodewright::app", "a callback panicked on {what} ({} so far)", self.panicked);
+                None
+            }
+        }
+    }
+}
+
+type OnMessage = Box<dyn FnMut(Message) + Send>;
+
+/// Fails if the body cannot be decoded.
+type OnTyped = Box<dyn FnMut(Message) -> Result<(), String> + Send>;
+
+type OnEvent = Box<dyn FnMut(&AnyEvent) + Send>;
+
+/// All callbacks of a node, grouped by kind, in the order of registration.
+#[derive(Default)]
+pub(super) struct Callbacks {
+    messages: Vec<(MessageType, OnMessage)>,
+    typed: Vec<(Delivery, Envelope, BodyType, OnTyped)>,
+    events: Vec<(EventType, OnEvent)>,
+}
+
+/// The result of passing a typed message to the callbacks.
+enum CallbackOutcome {
+    /// Its callbacks ran.
+    Called,
+    /// No callback is registered for this kind.
+    Unknown,
+    /// The callbacks for this kind take other versions or encodings than the message's.
+    OtherVersion(BodyType),
+    /// The body cannot be decoded as a callback's type, for the given reason.
+    Undecodable(BodyType, String),
+}
+
+impl Callbacks {
+    pub(super) fn on_message(&mut self, what: MessageType, call: impl FnMut(Message) + Send + 'static) {
+        self.messages.push((what, Box::new(call)));
+    }
+
+    pub(super) fn on_typed<T: MessageBody + 'static>(
+        &mut self,
+        delivery: Delivery,
+        mut call: impl FnMut(TypedMessage<T>) + Send + 'static,
+    ) {
+        let decode_and_call = move |message: Message| {
+            let value = decode::<T>(message.body())?;
+            call(TypedMessage { value, message });
+            Ok(())
+        };
+        let body_type = BodyType::of::<T>();
+        self.typed.push((delivery, body_type.envelope(), body_type, Box::new(decode_and_call)));
+    }
+
+    pub(super) fn on_event<E: Event>(&mut self, mut call: impl FnMut(&E) + Send + 'static) {
+        let typed_call = move |event: &AnyEvent| {
+            if let Some(event) = event.get::<E>() {
+                call(event);
+            }
+        };
+        self.events.push((EventType::of::<E>(), Box::new(typed_call)));
+    }
+
+    /// Returns the manifest of the `app` component, which requires everything that the callbacks use.
+    ///
+    /// A typed callback requires its delivery. A callback for a message type requires the default delivery, unless
+    /// another one with that guarantee was requested. Callbacks for suspicions or online nodes require the detector.
+    pub(super) fn manifest(&self, asked: &[Delivery]) -> Manifest {
+        let mut needed: Vec<_> = self.typed.iter().map(|(delivery, ..)| *delivery).collect();
+        let types: Vec<_> = self.messages.iter().map(|(what, _)| *what).collect();
+        let of_detector = types.iter().any(|what| matches!(what, MessageType::FailedNode | MessageType::RestoredNode))
+            || self.events.iter().any(|(event_type, _)| *event_type == EventType::of::<Online>());
+        for what in types {
+            let present = asked.iter().chain(&needed).any(|delivery| what.is_carried_by(*delivery));
+            needed.extend(what.default_delivery().filter(|_| !present));
+        }
+        let mut requires: Vec<_> = needed.into_iter().map(Delivery::capability).collect();
+        requires.extend(of_detector.then_some("failure_detector"));
+        requires.sort_unstable();
+        requires.dedup();
+        let mut subscriptions: Vec<_> =
+            self.events.iter().map(|(event_type, _)| *event_type).chain([EventType::of::<Suspicion>()]).collect();
+        subscriptions.sort_unstable();
+        subscriptions.dedup();
+        Manifest {
+            requires,
+            wants: Delivery::ALL.into_iter().chain([Delivery::Total]).map(Delivery::capability).collect(),
+            subscribes: subscriptions,
+            run_mode: RunMode::Thread,
+            restart_policy: RestartPolicy::RestartComponent,
+            guarantee: "callbacks run one at a time, in order per origin and channel; a panic in one is caught and counted",
+            ..Manifest::new(NAME)
+        }
+    }
+
+    /// Calls the callbacks for a message of a batch; each receives a message of its own.
+    #[inline]
+    fn message(&mut self, batch: &Arc<MessageBatch>, index: u32, body: &[u8]) {
+        for (_, call) in self.messages.iter_mut().filter(|(what, _)| *what == batch.message_type) {
+            call(Message::of_batch(batch, index, body));
+        }
+    }
+
+    fn typed(&mut self, batch: &Arc<MessageBatch>, index: u32, envelope: Envelope, body: &[u8]) -> CallbackOutcome {
+        let (mut heard, mut via) = (None, batch.delivery);
+        // The sender of a private message does not choose between the two best-effort deliveries.
+        if batch.message_type == MessageType::PrivateMessage {
+            let mut choices = via.into_iter().chain([Delivery::BestEffort, Delivery::BestEffortFifo]);
+            let of = |via: Delivery| self.typed.iter().filter(move |it| it.0 == via);
+            let exact = choices.clone().find(|via| of(*via).any(|it| it.1 == envelope));
+            via = exact.or_else(|| choices.find(|via| of(*via).any(|it| it.2.sibling(envelope).is_some()))).or(via);
+        }
+        for (delivery, known, body_type, call) in &mut self.typed {
+            if via == Some(*delivery) && *known == envelope {
+                match call(Message::of_batch(batch, index, body)) {
+                    Ok(()) => heard = heard.or(Some(CallbackOutcome::Called)),
+                    Err(why) => heard = Some(CallbackOutcome::Undecodable(*body_type, why)),
+                }
+            }
+        }
+        heard.unwrap_or_else(|| {
+            let mut of_delivery = self.typed.iter().filter(|(delivery, ..)| via == Some(*delivery));
+            let sibling = of_delivery.find_map(|(_, _, body_type, _)| body_type.sibling(envelope));
+            sibling.map_or(CallbackOutcome::Unknown, CallbackOutcome::OtherVersion)
+        })
+    }
+
+    fn event(&mut self, event: &AnyEvent) {
+        for (_, call) in self.events.iter_mut().filter(|(event_type, _)| *event_type == event.event_type()) {
+            call(event);
+        }
+    }
+}
+
+/// A slot for the closures. Clones share the same slot.
+pub(super) struct ClosureSlot<T> {
+    shared: Arc<SlotState<T>>,
+}
+
+impl<T> Clone for ClosureSlot<T> {
+    fn clone(&self) -> Self {
+        ClosureSlot { shared: self.shared.clone() }
+    }
+}
+
+impl<T> ClosureSlot<T> {
+    pub(super) fn new(closures: T) -> Self {
+        let place = Mutex::new(Some(Box::new(closures)));
+        ClosureSlot { shared: Arc::new(SlotState { place, returned: Condvar::new() }) }
+    }
+}
+
+impl<T: Default> ClosureSlot<T> {
+    /// Drops the closures, and all that they have captured. Blocks while an incarnation uses them.
+    pub(super) fn clear(&self) {
+        let mut borrowed = BorrowedClosures::of(self);
+        let closures = std::mem::take(borrowed.get());
+        drop(borrowed); // before the user's destructors run
+        drop(closures);
+    }
+}
+
+struct SlotState<T> {
+    /// Empty while the closures are borrowed. The threads of two incarnations may compete for this lock, which is
+    /// taken twice for each run of inputs.
+    place: Mutex<Option<Box<T>>>,
+    returned: Condvar,
+}
+
+/// One incarnation's access to the slot. Returns the closures to the slot when dropped.
+struct BorrowedClosures<T> {
+    shelf: ClosureSlot<T>,
+    closures: Option<Box<T>>,
+}
+
+impl<T> BorrowedClosures<T> {
+    fn of(shelf: &ClosureSlot<T>) -> Self {
+        BorrowedClosures { shelf: shelf.clone(), closures: None }
+    }
+
+    /// Borrows the closures. Blocks while another incarnation uses them.
+    #[inline]
+    fn get(&mut self) -> &mut T {
+        let shared = &self.shelf.shared;
+        self.closures.get_or_insert_with(|| Self::wait_for(shared))
+    }
+
+    #[cold]
+    fn wait_for(shared: &SlotState<T>) -> Box<T> {
+        let mut place = shared.place.lock().unwrap_or_else(PoisonError::into_inner);
+        loop {
+            match place.take() {
+                Some(closures) => break closures,
+                None => place = shared.returned.wait(place).unwrap_or_else(PoisonError::into_inner),
+            }
+        }
+    }
+
+    /// Returns borrowed closures to the slot.
+    fn give_back(&mut self) {
+        if let Some(closures) = self.closures.take() {
+            *self.shelf.shared.place.lock().unwrap_or_else(PoisonError::into_inner) = Some(closures);
+            self.shelf.shared.returned.notify_one();
+        }
+    }
+}
+
+impl<T> Drop for BorrowedClosures<T> {
+    fn drop(&mut self) {
+        self.give_back();
+    }
+}
+
+/// Start time of the running callbacks. The `app` component writes the time and the watchdog reads it, because
+/// a stuck component cannot report anything itself.
+pub(super) struct CallbackTimer {
+    origin: Instant,
+    /// Nanoseconds after `origin`, 0 while idle.
+    since: AtomicU64,
+}
+
+impl Default for CallbackTimer {
+    fn default() -> Self {
+        CallbackTimer { origin: Instant::now(), since: AtomicU64::new(0) }
+    }
+}
+
+impl CallbackTimer {
+    fn begin(&self, now: Instant) {
+        let nanos = now.saturating_duration_since(self.origin).as_nanos();
+        self.since.store(u64::try_from(nanos).unwrap_or(u64::MAX).max(1), Ordering::Relaxed);
+    }
+
+    fn end(&self) {
+        self.since.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns the start time of the current batch, which identifies the batch, and the time elapsed since then.
+    fn running_for(&self) -> Option<(u64, Duration)> {
+        let since = self.since.load(Ordering::Relaxed);
+        (since > 0).then(|| (since, self.origin.elapsed().saturating_sub(Duration::from_nanos(since))))
+    }
+}
+
+/// Interval between two checks for a stuck callback.
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Starts the thread that warns about stuck callbacks, and cleans up when the node stops: it wakes all callers that
+/// wait for a receipt or for space in a send window, and drops the user's closures.
+pub(super) fn start_watchdog(node: &Handle, shared: &Arc<NodeState>, name: &str) -> Result<(), String> {
+    let watch = {
+        let (incarnations, shared, name) = (node.incarnations(), shared.clone(), name.to_owned());
+        move || {
+            let mut reported = 0;
+            while !matches!(incarnations.recv_timeout(WATCHDOG_INTERVAL), Err(flume::RecvTimeoutError::Disconnected)) {
+                warn_if_stuck(&shared, &name, &mut reported);
+            }
+            shared.windows.end();
+            shared.leader.show(None, None);
+            shared.sender.stopped();
+            (shared.drop_closures)();
+        }
+    };
+    let spawned = std::thread::Builder::new().name(format!("nw-{name}-watch")).spawn(watch);
+    spawned.map(drop).map_err(|error| {
+        node.stop();
+        shared.sender.stopped();
+        (shared.drop_closures)();
+        format!("no thread could be started: {error}")
+    })
+}
+
+/// Logs a warning if callbacks are running for too long, once per batch.
+fn warn_if_stuck(shared: &NodeState, name: &str, reported: &mut u64) {
+    let stuck = shared.busy.running_for().filter(|(_, time)| *time >= shared.slow_after);
+    if let Some((mark, time)) = stuck.filter(|(mark, _)| mark != reported) {
+        *reported = mark;
+        log::warn!(
+            target: "nodewright::app",
+            "{name}: a callback has been running for {time:.1?}; other callbacks wait, heartbeats do not"
+        );
     }
 }

@@ -6,7 +6,7 @@
 //! A write with an unknown outcome may still arrive. So the client numbers its writes to the cloud's documents, and the log
 //! refuses a number below the last one that it has applied.
 
-use super::services::STATS;
+use super::request_handlers::STATS;
 use crate::base::error::CallError;
 use crate::base::error::texts::{self, Cause};
 use crate::base::id::Kind;

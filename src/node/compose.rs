@@ -1,13 +1,10 @@
 //! Builds the component stack from the builder calls. The services add their components as [parts](super::part).
 
 use super::builder::{Node, Secret};
-use super::callback_host::{CallbackHost, CallbackHostFactory, NodeState};
-use super::callback_timer::CallbackTimer;
-use super::callbacks::Callbacks;
-use super::closure_slot::ClosureSlot;
+use super::callback_host::{CallbackHost, CallbackHostFactory, CallbackTimer, Callbacks, ClosureSlot, NodeState};
 use super::part::{Assembly, Driver};
+use super::request_handlers::{Handlers, Services};
 use super::send_window::SendWindows;
-use super::services::{Handlers, Services};
 use super::stats::StatsCollector;
 use crate::base::settings::Wrong;
 use crate::component::{
@@ -233,7 +230,7 @@ impl Node {
             faults.push(WiringFault::BadValue { call, problem, fix: fix.into() });
         };
         let wrong = self.limits.check().into_iter().chain(self.parts.iter().flat_map(|part| part.check(self)));
-        for Wrong { call, problem, fix } in wrong {
+        for Wrong { call, problem, fix } in wrong.chain(self.check_full_mesh()) {
             bad(call, problem, &fix);
         }
         let listed = self.peers.len();
@@ -273,6 +270,14 @@ impl Node {
             }
         }
         faults
+    }
+
+    /// Refuses the services that need a link to every member, if this node is an observer.
+    fn check_full_mesh(&self) -> impl Iterator<Item = Wrong> {
+        let problem = "a node that joins without a log is an observer, and would reach only one other node";
+        let fix = ".has_replicated_log(\"data\") on all nodes, or .has_peers([..]) instead of .join([..])";
+        let is_observer = !self.joins.is_empty() && !self.is_joiner();
+        self.full_mesh_calls.iter().filter(move |_| is_observer).map(move |call| Wrong::new(*call, problem, fix))
     }
 
     /// Returns the rows of the plan that describe the whole node.

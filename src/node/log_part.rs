@@ -2,7 +2,7 @@
 
 use super::builder::Node;
 #[cfg(feature = "replicated_log")]
-use super::log_files::LogFiles;
+use super::log_directory::LogFiles;
 use super::part::Part;
 #[cfg(feature = "replicated_log")]
 use super::part::{Assembly, Driver};

@@ -2,25 +2,18 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `model` | the machine without a cluster: is it deterministic, and does its snapshot hold everything? |
-//! | `migration` | the machine beside its earlier version |
-//! | `recording` | the machine with a list of the commands that it has applied |
-//! | `clients` | calls the cluster, and notes what it answers |
-//! | `judge` | compares those notes with the model |
+//! | `model` | the machine without a cluster: determinism, snapshots, migrations, and the expected results |
+//! | `history` | the clients that call the cluster, and the check of what they have seen |
 
-mod clients;
-mod judge;
-mod migration;
+mod history;
 mod model;
-mod recording;
 
 use super::builder::Node;
 use crate::protocol::own_machines::{MachineStopped, StateMachine};
 use crate::sim::check::Violation;
 use crate::sim::{EventCounts, NodeIndex, RunResult, Setup, World, seeds};
-use clients::Clients;
-use model::Model;
-use recording::Recording;
+use history::Clients;
+use model::{Model, Recording};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +22,8 @@ use std::time::Duration;
 const COMMANDS_PER_CALL: usize = 4;
 /// The log takes a snapshot after so many bytes, so that each world restores and transfers snapshots.
 const SNAPSHOT_BYTES: u64 = 2000;
-/// Time for the nodes to found their group.
-const FOUNDING: Duration = Duration::from_secs(4);
+/// Time for the nodes to bootstrap their cluster, before the faults begin.
+const BOOTSTRAP_TIME: Duration = Duration::from_secs(4);
 /// The longest pause between two commands.
 const PAUSE_MAX: Duration = Duration::from_millis(300);
 /// After the faults, the clients must finish within so many seconds.
@@ -107,7 +100,7 @@ pub struct MachineCheck<M: StateMachine> {
     initial: Arc<dyn Fn() -> M + Send + Sync>,
     command: Draw<M::Command>,
     invariants: Vec<model::Invariant<M>>,
-    migrations: Vec<migration::MigrationCheck>,
+    migrations: Vec<model::MigrationCheck>,
     has_faulty_machine: bool,
     #[cfg(feature = "lab")]
     log_mutant: Option<crate::protocol::replicated_log::Mutant>,
@@ -127,7 +120,7 @@ impl<M: StateMachine> MachineCheck<M> {
         initial: impl Fn() -> Old + Send + Sync + 'static,
         migrate: impl Fn(Old) -> M + Send + Sync + 'static,
     ) -> Self {
-        self.migrations.push(Box::new(move |commands| migration::commutes(initial(), &migrate, commands)));
+        self.migrations.push(Box::new(move |commands| model::commutes(initial(), &migrate, commands)));
         self
     }
 
@@ -177,15 +170,15 @@ impl<M: StateMachine> MachineCheck<M> {
         let mut rng = world.rng().fork();
         let drawn = (0..COMMANDS_PER_CALL * setup.calls).map(|_| (self.command)(&mut rng));
         let model = Model::new(&*self.initial, &self.invariants, drawn)?;
-        // A rehearsal names the cause more precisely than a cluster can. Its second part comes after the cluster has
-        // run, so that a system clock has moved on.
-        let rehearsal = model.rehearse()?;
+        // A dry run on a single machine names a cause more precisely than the cluster can. It is repeated after the
+        // cluster has run, so that a machine that reads the system clock gives another result.
+        let dry_run = model.dry_run()?;
         self.migrations.iter().try_for_each(|check| check(model.commands()))?;
         let settled = self.drive(world, clients, &model, setup);
-        model.repeat(&rehearsal)?;
+        model.repeat(&dry_run)?;
         none_stopped(world)?;
         settled?;
-        judge::judge(&model, &clients.notes())
+        history::check_history(&model, &clients.operations())
     }
 
     fn drive(&self, world: &mut World, clients: &Clients, model: &Model<M>, setup: &Setup) -> Result<(), Violation> {
@@ -196,7 +189,7 @@ impl<M: StateMachine> MachineCheck<M> {
         }
         let mut rng = world.rng().fork();
         let faults = setup.draw(&mut rng, setup.nodes);
-        world.run_for(FOUNDING);
+        world.run_for(BOOTSTRAP_TIME);
         if self.has_faulty_machine && setup.nodes >= 3 {
             world.set_faulty_machine(NodeIndex(rng.usize(..setup.nodes)));
         }

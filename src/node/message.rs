@@ -1,9 +1,8 @@
 //! Messages that callbacks receive.
 
-use super::body::Body;
 use super::error::SendError;
 use super::message_body::MessageBody;
-use super::sender::NodeSender;
+use super::sending::{Body, NodeSender};
 use crate::base::id::{Incarnation, MessageId};
 use crate::component::Timestamps;
 use crate::protocol::delivery::{Delivery, Guarantee};

@@ -1,12 +1,22 @@
 //! Types whose values can be sent, and their form on the wire.
-
-mod layout_check;
+//!
+//! Compact bytes have no field names. If a type gains, loses or reorders a field during a deployment, the bytes often
+//! still decode, but as another value. So the sender appends a hash of the names and positions in its value, and the
+//! receiver compares that with the hash of the value that it has decoded.
+//!
+//! ```text
+//! value...  hash:u32  marker:u32      little endian; marker = hash ^ the value's length ^ MAGIC
+//! ```
+//!
+//! Version 0.3.0 ignores bytes after a value, and sends none. Its messages can stay in a replicated log, so the marker
+//! tells whether a hash is there.
 
 use super::error::SendError;
-use crate::base::encoding::{Encoding, Refusal, from_compact};
+use crate::base::encoding::{Encoding, Refusal, from_compact, hash_positions};
 use crate::base::envelope::Envelope;
 use crate::base::id::Kind;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::any::type_name;
 use std::fmt::Write;
 
@@ -106,7 +116,7 @@ pub(super) fn encode<T: MessageBody>(value: &T) -> Result<(Envelope, Vec<u8>), S
         Refusal::WouldNotArrive(why) => SendError::WouldNotArrive { type_name, encoding: T::ENCODING, why },
     })?;
     let body = match T::ENCODING {
-        Encoding::Compact => layout_check::append(value, body).ok_or(SendError::Unencodable(type_name))?,
+        Encoding::Compact => append_layout_hash(value, body).ok_or(SendError::Unencodable(type_name))?,
         Encoding::SelfDescribing => body,
     };
     Ok((const { BodyType::of::<T>().envelope() }, body))
@@ -115,7 +125,59 @@ pub(super) fn encode<T: MessageBody>(value: &T) -> Result<(Envelope, Vec<u8>), S
 /// Decodes a body from [`encode`]. The error is the cause.
 pub(super) fn decode<T: MessageBody>(body: &[u8]) -> Result<T, String> {
     match T::ENCODING {
-        Encoding::Compact => layout_check::decode(body, from_compact),
+        Encoding::Compact => decode_with_layout_check(body, from_compact),
         Encoding::SelfDescribing => T::ENCODING.decode(body),
+    }
+}
+
+/// Larger than any length, so that a value that ends in zeros has no valid marker.
+const MAGIC: u32 = u32::from_le_bytes(*b"type");
+
+fn layout_hash<T: Serialize>(value: &T) -> Option<u32> {
+    hash_positions(value).ok().map(|hash| hash as u32)
+}
+
+fn marker(hash: u32, encoded: &[u8]) -> u32 {
+    hash ^ encoded.len() as u32 ^ MAGIC
+}
+
+/// Appends the hash of `value` to its compact bytes. Returns `None` if the value's `Serialize` fails.
+fn append_layout_hash<T: Serialize>(value: &T, mut encoded: Vec<u8>) -> Option<Vec<u8>> {
+    let hash = layout_hash(value)?;
+    let trailer = [hash, marker(hash, &encoded)];
+    encoded.extend(trailer.into_iter().flat_map(u32::to_le_bytes));
+    Some(encoded)
+}
+
+/// Decodes the value in `body`, and refuses it if the sender's type had other fields or variants.
+fn decode_with_layout_check<T: Serialize>(body: &[u8], decode: fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
+    let Some((encoded, hash)) = split_layout_hash(body) else { return decode(body) };
+    decode(encoded).and_then(|value| match layout_hash(&value) == Some(hash) {
+        true => Ok(value),
+        false => Err("the sender's type has other fields or variants, or other names for them; raise `VERSION` when \
+                      a compact type changes, or use `Encoding::SelfDescribing`"
+            .into()),
+    })
+}
+
+fn split_layout_hash(body: &[u8]) -> Option<(&[u8], u32)> {
+    let (rest, last) = body.split_last_chunk()?;
+    let (encoded, hash) = rest.split_last_chunk()?;
+    let hash = u32::from_le_bytes(*hash);
+    (u32::from_le_bytes(*last) == marker(hash, encoded)).then_some((encoded, hash))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_0_3_0_reads_our_bytes_and_we_read_its_bytes() {
+        let value = (7_u8, vec![0_u8; 9]);
+        let plain = postcard::to_vec(&value).expect("bytes");
+        let checked = append_layout_hash(&value, plain.clone()).expect("bytes");
+        assert_eq!(from_compact(&checked), Ok(value.clone()));
+        assert_eq!(decode_with_layout_check(&plain, from_compact), Ok(value.clone()));
+        assert_eq!(decode_with_layout_check(&checked, from_compact), Ok(value));
     }
 }

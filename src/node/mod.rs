@@ -1,5 +1,4 @@
-//! The node: composed by builder calls, started, and controlled through a
-//! handle.
+//! The node: composed by builder calls, started, and controlled through a handle.
 //!
 //! ```no_run
 //! use nodewright::{Delivery, MessageType, Node};
@@ -23,36 +22,29 @@
 //! and adds missing components that have a default. [`Node::plan`] explains why each component is included.
 //! The same calls also build a node for the simulator: see [`Node::stack`].
 //!
-//! Callbacks run in the component [`app`](callback_host), and request handlers in [`services`]. Both are ordinary
-//! components with their own threads. A send window per delivery limits the bytes in flight. A [`Receipt`] reports
-//! the progress of a sent message.
+//! This layer imports no service: a service joins a node as a `Part`.
+//!
+//! | stage | files |
+//! |---|---|
+//! | building | `builder` records the calls. `part` is the interface for services; `log_part`, `machines`, `web_servers` and `overview` are the node's own parts |
+//! | starting | `compose` resolves the components; `credentials` finds the secret and the token; `start` checks the machine, binds and starts; `log_directory` reads the log's identity |
+//! | handles | `running` for the user's threads; `handle` for threads, tasks and the simulator; `map`; `client` for other processes |
+//! | sending | `sending` leads through `send_window`, which limits the bytes in flight; `outgoing_request`; `message_body` has the wire format |
+//! | receiving | `callback_host` runs the callbacks with a `message`, and fills `peer_directory`; `request_handlers` runs the handlers. Both are ordinary components |
+//! | operating | `cluster` changes members and makes backups; `stats`; `overview/health` decides readiness |
+//! | testing | `machine_check` tests a user's state machine in the simulator |
 
-mod ask;
-mod body;
 mod builder;
 pub mod callback_host;
-mod callback_timer;
-mod callback_watchdog;
-mod callbacks;
-mod check;
 pub(crate) mod client;
-mod closure_slot;
 #[cfg(feature = "replicated_log")]
 pub mod cluster;
 mod compose;
 pub(crate) mod credentials;
 mod error;
-mod full_mesh;
 mod handle;
 #[cfg(feature = "replicated_log")]
-mod identity;
-mod join;
-#[cfg(feature = "replicated_log")]
-mod leases;
-#[cfg(feature = "replicated_log")]
-mod levels;
-#[cfg(feature = "replicated_log")]
-mod log_files;
+mod log_directory;
 mod log_part;
 #[cfg(feature = "replicated_log")]
 mod machine_check;
@@ -62,24 +54,14 @@ mod machines;
 mod map;
 mod message;
 mod message_body;
-#[cfg(feature = "pages")]
-mod monitoring;
-mod online;
 mod outgoing_request;
 pub mod overview;
-#[cfg(feature = "pages")]
-mod pages;
 mod part;
 mod peer_directory;
-mod publisher;
-mod receipt;
+pub mod request_handlers;
 mod running;
-mod send_path;
-mod send_route;
 mod send_window;
-mod sender;
-pub mod services;
-mod shown_states;
+mod sending;
 mod start;
 mod stats;
 #[cfg(feature = "tokio")]
@@ -89,14 +71,9 @@ mod web_servers;
 
 pub use crate::component::Peer;
 pub use crate::runtime::transport::Security;
-pub use ask::Ask;
-pub use body::Body;
 pub(crate) use builder::Guard;
 pub use builder::{LeaderElection, Node};
-#[cfg(feature = "pages")]
-pub use builder::{Pages, Tls};
 pub use callback_host::SlowCallback;
-pub(crate) use check::MEMBERS;
 pub use client::NodeClient;
 #[cfg(feature = "cli")]
 pub(crate) use client::are_several_nodes;
@@ -105,37 +82,32 @@ pub use cluster::ClusterMember;
 pub use error::{SendError, StartError};
 pub use handle::NodeHandle;
 #[cfg(feature = "replicated_log")]
-pub(crate) use identity::has_group;
-pub use join::{Join, NodeError};
-#[cfg(feature = "replicated_log")]
-pub use leases::Lease;
-#[cfg(feature = "replicated_log")]
-pub(crate) use log_files::LogFiles;
+pub(crate) use log_directory::{LogFiles, has_group};
 #[cfg(feature = "replicated_log")]
 pub use machine_check::{MachineCheck, check as check_machine};
 #[cfg(feature = "replicated_log")]
 pub use machines::MachineHandle;
 #[cfg(feature = "replicated_log")]
-pub use map::MapHandle;
+pub use map::{Lease, MapHandle};
 pub use message::{Message, MessageType, TypedMessage};
 pub use message_body::MessageBody;
-pub use online::Online;
 pub use outgoing_request::{NodeRef, RequestFuture};
-pub use publisher::Publisher;
-pub use receipt::{Receipt, ReceiptFuture};
+pub use peer_directory::Online;
+pub use request_handlers::{Ask, Responder, TypedRequest};
 pub use running::{AsyncEvents, EventStream, Running};
-pub use send_route::MESSAGE_BYTES_MAX;
 pub use send_window::DeliveryStage;
-pub use sender::NodeSender;
-pub use services::{Responder, TypedRequest};
-pub use start::{BoundNode, start_together};
+pub use sending::{Body, MESSAGE_BYTES_MAX, NodeSender, Publisher, Receipt, ReceiptFuture};
+pub(crate) use start::MEMBERS;
+pub use start::{BoundNode, Join, NodeError, start_together};
+#[cfg(feature = "pages")]
+pub use web_servers::{Pages, Tls};
 
 // What services are built with, besides the public API. See `part`.
 pub(crate) use builder::{DefaultParts, keys::keys as top_level_keys};
 pub(crate) use compose::listen_text;
-#[cfg(feature = "pages")]
-pub(crate) use pages::{BoundHttpService, HttpService};
 pub(crate) use part::{Assembly, Part, PartId};
+#[cfg(feature = "pages")]
+pub(crate) use web_servers::{BoundHttpService, HttpService};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -147,9 +119,8 @@ struct Parts {
     #[cfg(feature = "replicated_log")]
     machines: machines::MachinesPart,
     #[cfg(feature = "pages")]
-    web: pages::WebPart,
+    web: web_servers::WebPart,
     overview: overview::OverviewPart,
-    full_mesh: full_mesh::FullMeshPart,
     added: AddedParts,
 }
 
@@ -164,7 +135,6 @@ impl Parts {
             (PartId::WEB, &self.web),
             (PartId::ELECTION, &builder::ElectionPart),
             (PartId::OVERVIEW, &self.overview),
-            (PartId::FULL_MESH, &self.full_mesh),
         ];
         for (id, part) in &self.added.0 {
             all.push((*id, &**part));

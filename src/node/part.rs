@@ -160,7 +160,6 @@ impl PartId {
     pub(super) const WEB: Self = Self::new(40, "web");
     pub(super) const ELECTION: Self = Self::new(60, "election");
     pub(super) const OVERVIEW: Self = Self::new(200, "overview");
-    pub(super) const FULL_MESH: Self = Self::new(210, "full_mesh");
 
     pub(crate) const fn new(position: u8, name: &'static str) -> Self {
         PartId { position, name }

@@ -1,39 +1,33 @@
-//! Starts a checked node.
+//! Checks a node on this machine, binds its ports, and starts it.
+//!
+//! `compose` checks the composition. The checks here also need the machine: addresses, the secret, keys, and the files
+//! of an earlier run. [`Node::start`] and [`Node::check`] run the same checks, so after a successful check the start
+//! can fail only for a cause such as a port in use or a read-only directory.
 
 use super::builder::{Node, Secret};
-use super::check::{CheckedSettings, DirectoryAccess, MEMBERS};
+use super::callback_host::start_watchdog;
 use super::compose::ComposedNode;
+use super::credentials;
 use super::error::{StartError, refused};
-use super::part::Serve;
+use super::part::{Driver, Serve};
 use super::running::{LaterRunning, LeaveStep, Running, StartedNode};
-use super::send_path::SendPath;
-use super::{callback_host, callback_watchdog, credentials};
+use super::sending::SendPath;
+use crate::base::error::Effect;
 use crate::base::id::{Incarnation, Kind};
-use crate::component::WiringReport;
+use crate::component::{Plan, WiringFault, WiringReport};
 use crate::protocol;
-use crate::runtime::transport::{self, PeerAddr};
-use crate::runtime::{self, Recording};
+use crate::runtime::transport::keys::{ClusterSecret, KeyPair};
+use crate::runtime::transport::{self, Credentials, PeerAddr, Security, private};
+use crate::runtime::{self, ExitReason, Recording};
 use std::borrow::BorrowMut;
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
+use thiserror::Error;
 
-/// A node that has bound its port but is not running yet. Useful if the peers' addresses are known only after all
-/// nodes have bound their ports.
-pub struct BoundNode {
-    prepared: runtime::BoundRuntime,
-    composed: ComposedNode,
-    binding: super::handle::HandleBinding,
-    later: LaterRunning,
-    before_leave: Vec<LeaveStep>,
-    name: String,
-    /// Where clients reach the node's services, to be filled in.
-    reached_at: std::sync::Arc<std::sync::OnceLock<String>>,
-    /// The servers of the parts, with their own ports.
-    servers: Vec<Serve>,
-    has_own_token: bool,
-}
+/// The file in a joining node's directory that lists the members' addresses.
+pub(crate) const MEMBERS: &str = "members";
 
 impl Node {
     /// Starts the node and returns its handle. The components and callbacks move into the running
@@ -75,7 +69,7 @@ impl Node {
         links.has_cluster = self.has_log();
         #[cfg(feature = "replicated_log")]
         {
-            links.is_founded = self.dir.as_deref().is_some_and(super::identity::has_group);
+            links.is_founded = self.dir.as_deref().is_some_and(super::log_directory::has_group);
         }
         links.last_addresses_in = self.dir.clone().filter(|_| links.has_cluster && !self.dir_unchanged);
         links.advertise = advertise;
@@ -98,7 +92,7 @@ impl Node {
         options.recording = self.trace.map(|path| Recording {
             path: trace_file(path, &self.name),
             bytes_max: self.limits.trace_bytes_max,
-            user: Kind::of(callback_host::NAME),
+            user: Kind::of(super::sending::NAME),
             event: protocol::traced_events::record,
         });
         let prepared = runtime::BoundRuntime::new(composed.stack.clone(), options);
@@ -115,15 +109,155 @@ impl Node {
             has_own_token,
         })
     }
+
+    /// Runs all checks of [`Node::start`] and returns the plan. Starts nothing and writes nothing.
+    ///
+    /// [`Node::plan`] looks at the composition alone. This function also reads key files, resolves addresses, and
+    /// refuses a node that others can reach without a secret.
+    ///
+    /// # Errors
+    /// Reports all problems, each with the line of code that fixes it.
+    ///
+    /// ```
+    /// use nodewright::Node;
+    ///
+    /// assert!(Node::new("alpha", 0, 5).check().is_ok());
+    /// assert!(Node::new("alpha", 0, 5).listen("0.0.0.0").check().is_err(), "others can reach it: a secret is needed");
+    /// ```
+    pub fn check(&mut self) -> Result<Plan, StartError> {
+        self.checked(DirectoryAccess::ReadOnly).map(|checked| checked.composed.plan)
+    }
+
+    fn checked(&mut self, access: DirectoryAccess) -> Result<CheckedSettings, StartError> {
+        self.joined_before()?;
+        let mut of_host = self.find_credentials();
+        let closures = match access {
+            DirectoryAccess::ReadOnly => self.no_closures(),
+            DirectoryAccess::Write => self.take_closures(),
+        };
+        let composed = self.compose(closures, Driver::Threads);
+        let machine = self.machine(access);
+        of_host.extend(self.parts.iter().flat_map(|part| part.check_host(self)));
+        match (composed, machine) {
+            (Ok(composed), Ok((listen, advertise, security))) if of_host.is_empty() => {
+                Ok(CheckedSettings { composed, listen, advertise, security })
+            }
+            (composed, machine) => {
+                let composed = composed.err().map(|report| report.faults);
+                let faults = [composed, machine.err(), Some(of_host)].into_iter().flatten().flatten().collect();
+                Err(WiringReport { node: self.name.clone(), faults }.into())
+            }
+        }
+    }
+
+    /// Adds the members that the directory of a joining node remembers: after the first start it needs no seed node.
+    /// At the first join, a part may refuse the data in the directory.
+    fn joined_before(&mut self) -> Result<(), StartError> {
+        let may_join = self.has_log() && self.peers.is_empty() && !self.parts.log.founds_group();
+        let Some(dir) = self.dir.as_ref().filter(|_| may_join) else {
+            return Ok(());
+        };
+        let file = dir.join(MEMBERS);
+        let kept = match transport::known_members(&file) {
+            Ok(kept) => kept,
+            Err(why) if self.joins.is_empty() => {
+                let fix = "name a member with .join([..])";
+                return Err(refused(&self.name, format!("{}: {why}: {fix}", file.display())));
+            }
+            Err(why) => {
+                log::warn!(target: "nodewright::link", "{}: {why}: check this disk", file.display());
+                Vec::new()
+            }
+        };
+        if !self.joins.is_empty()
+            && kept.is_empty()
+            // A node that has met members has only lost their list.
+            && transport::last_addresses(dir).is_empty()
+            && let Some(why) = self.parts.iter().find_map(|part| part.objection_to_joining(dir))
+        {
+            return Err(refused(&self.name, why));
+        }
+        for member in kept {
+            if !self.joins.contains(&member) {
+                self.joins.push(member);
+            }
+        }
+        Ok(())
+    }
+
+    /// Resolves the addresses and reads the key files.
+    fn machine(&self, access: DirectoryAccess) -> Result<(SocketAddr, Option<SocketAddr>, Security), WiringFaults> {
+        let listen = address("listen", &self.listen_text());
+        let advertise = self.advertise.as_ref().map(|text| address("advertise", text)).transpose();
+        match (listen, advertise, self.security(access)) {
+            (Ok(listen), Ok(_), Ok(Security::LoopbackOnly)) if !listen.ip().is_loopback() => Err(bad(
+                format!(".listen(\"{listen}\")"),
+                "others can reach this address, and there is no secret",
+                ".secret_file(\"cluster.secret\") (`nodewright keygen` makes one), or .insecure()",
+            )),
+            (Ok(listen), Ok(advertise), Ok(security)) => Ok((listen, advertise, security)),
+            (listen, advertise, security) => {
+                Err([listen.err(), advertise.err(), security.err()].into_iter().flatten().flatten().collect())
+            }
+        }
+    }
+
+    fn security(&self, access: DirectoryAccess) -> Result<Security, WiringFaults> {
+        let secret = match &self.secret {
+            None if self.insecure => return Ok(Security::Insecure),
+            None => return Ok(Security::LoopbackOnly),
+            Some(Secret::Given(secret) | Secret::Temporary(secret) | Secret::New(secret, _)) => Ok(secret.clone()),
+            Some(Secret::File(path)) => ClusterSecret::load(path)
+                .map_err(|error| bad(format!(".secret_file({path:?})"), error, "`nodewright keygen` makes a secret")),
+        };
+        let keys = self.keys(access);
+        match (secret, keys) {
+            (Ok(secret), Ok(keys)) => {
+                let own = self.pinned_keys.iter().find(|(name, key)| *name == self.name && *key != keys.public());
+                if let Some((name, pinned)) = own {
+                    return Err(bad(
+                        format!(".pin_key({name:?}, \"{pinned}\")"),
+                        format!("this node's own key is {}", keys.public()),
+                        ".key_file(\"node.key\") with the matching private key, or pin this node's current key",
+                    ));
+                }
+                let mut credentials = Credentials::new(secret, keys);
+                credentials.allowed = self.allowed_keys.clone();
+                credentials.pinned = self.pinned_keys.iter().cloned().collect();
+                Ok(Security::Secured(Arc::new(credentials)))
+            }
+            (secret, keys) => Err([secret.err(), keys.err()].into_iter().flatten().flatten().collect()),
+        }
+    }
+
+    /// Returns the key of the key file, else the one in the directory, else a new one.
+    fn keys(&self, access: DirectoryAccess) -> Result<KeyPair, WiringFaults> {
+        if let Some(path) = &self.key_file {
+            let no_key = |error| bad(format!(".key_file({path:?})"), error, "`nodewright keygen` makes a key");
+            return KeyPair::load(path).map_err(no_key);
+        }
+        let made = match (&self.dir, &self.secret) {
+            (Some(dir), Some(Secret::File(_) | Secret::Given(_) | Secret::New(..))) => kept_key(dir, access),
+            _ => KeyPair::generate().map_err(|error| error.to_string()),
+        };
+        made.map_err(|error| bad(".secret(..)".into(), error, ".key_file(\"node.key\")"))
+    }
 }
 
-/// Returns the path of the trace file. If `path` is a directory, appends the node's name and start time.
-fn trace_file(path: PathBuf, name: &str) -> PathBuf {
-    if !path.is_dir() {
-        return path;
-    }
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    path.join(format!("{name}.{}.trace", since.as_millis()))
+/// A node that has bound its port but is not running yet. Useful if the peers' addresses are known only after all
+/// nodes have bound their ports.
+pub struct BoundNode {
+    prepared: runtime::BoundRuntime,
+    composed: ComposedNode,
+    binding: super::handle::HandleBinding,
+    later: LaterRunning,
+    before_leave: Vec<LeaveStep>,
+    name: String,
+    /// Where clients reach the node's services, to be filled in.
+    reached_at: std::sync::Arc<std::sync::OnceLock<String>>,
+    /// The servers of the parts, with their own ports.
+    servers: Vec<Serve>,
+    has_own_token: bool,
 }
 
 impl BoundNode {
@@ -184,7 +318,7 @@ impl BoundNode {
         });
         let _ = self.later.set(Running { node: node.clone() }); // only once, because starting consumes the node
         node.shared.sender.started(node.path.clone());
-        callback_watchdog::over(&node).map_err(|why| refused(&node.name, why))?;
+        start_watchdog(&node.handle, &node.shared, &node.name).map_err(|why| refused(&node.name, why))?;
         if let Err(why) = self.servers.into_iter().try_for_each(|serve| serve(&Running { node: node.clone() })) {
             node.handle.stop();
             return Err(refused(&node.name, why));
@@ -228,4 +362,99 @@ pub fn start_together<N: BorrowMut<Node>>(nodes: impl IntoIterator<Item = N>) ->
         }
     }
     Ok(running)
+}
+
+/// Lets `node.start().join()` wait for the end of the node in one line.
+///
+/// ```no_run
+/// use nodewright::{Join, Node};
+///
+/// Node::new("alpha", 8888, 5).start().join().expect("the node runs until it is stopped");
+/// ```
+pub trait Join {
+    /// Waits until the node has ended.
+    ///
+    /// # Errors
+    /// The node did not start, or it ended by a failure.
+    fn join(self) -> Result<(), NodeError>;
+}
+
+impl Join for Result<Running, StartError> {
+    fn join(self) -> Result<(), NodeError> {
+        Ok(self?.join()?)
+    }
+}
+
+/// The reason why a node did not start or did not keep running.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum NodeError {
+    /// The node did not start.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// The node started and failed later.
+    #[error(transparent)]
+    Ended(#[from] ExitReason),
+}
+
+impl NodeError {
+    /// Returns whether messages and requests of the program took effect.
+    pub fn effect(&self) -> Effect {
+        match self {
+            NodeError::Start(error) => error.effect(),
+            NodeError::Ended(_) => Effect::Unknown,
+        }
+    }
+}
+
+/// Returns the path of the trace file. If `path` is a directory, appends the node's name and start time.
+fn trace_file(path: PathBuf, name: &str) -> PathBuf {
+    if !path.is_dir() {
+        return path;
+    }
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    path.join(format!("{name}.{}.trace", since.as_millis()))
+}
+
+type WiringFaults = Vec<WiringFault>;
+
+/// Whether the checks may write into the node's directory.
+#[derive(Copy, Clone, PartialEq, Eq)]
+enum DirectoryAccess {
+    /// Nothing is written.
+    ReadOnly,
+    /// A missing key is created and stored.
+    Write,
+}
+
+/// A node that passed all checks.
+struct CheckedSettings {
+    composed: ComposedNode,
+    listen: SocketAddr,
+    advertise: Option<SocketAddr>,
+    security: Security,
+}
+
+fn address(call: &str, text: &str) -> Result<SocketAddr, WiringFaults> {
+    let fix = format!(".{call}(\"127.0.0.1:8888\")");
+    let mut addresses = text.to_socket_addrs().map_err(|why| bad(format!(".{call}(\"{text}\")"), why, &fix))?;
+    addresses.next().ok_or_else(|| bad(format!(".{call}(\"{text}\")"), "the host has no address", fix))
+}
+
+fn kept_key(dir: &Path, access: DirectoryAccess) -> Result<KeyPair, String> {
+    let path = dir.join("node.key");
+    if path.exists() {
+        let remedy = "Restore it from a backup, or delete it: the node then makes a new key, which pins must name";
+        return KeyPair::load(&path).map_err(|error| format!("{error}. {remedy}"));
+    }
+    let keys = KeyPair::generate().map_err(|error| error.to_string())?;
+    if access == DirectoryAccess::Write {
+        private::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+        keys.create(&path).map_err(|error| error.to_string())?;
+    }
+    Ok(keys)
+}
+
+fn bad(call: String, problem: impl ToString, fix: impl Into<String>) -> WiringFaults {
+    vec![WiringFault::BadValue { call, problem: problem.to_string(), fix: fix.into() }]
 }

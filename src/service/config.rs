@@ -6,28 +6,24 @@
 //! together. [`config_example`] prints every key.
 //!
 //! Three keys stand for keys of several parts: `dir`, `token_file` and `heartbeat`. The commands add their flags and
-//! defaults as further values, so every value knows its [`Origin`].
+//! defaults as further values, so every value knows its `Origin`.
 
-mod given;
-mod home;
 mod tables;
 #[cfg(feature = "cli")]
 mod wording;
 
-pub(crate) use home::with_home;
-#[cfg(feature = "cli")]
-pub(crate) use wording::Wording;
-
 use crate::base::error::Effect;
 use crate::base::settings::{Key, Section, Setting};
 use crate::node::{Node, top_level_keys};
-use given::{Given, KeyName, KnownKey, Origin, known, path};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tables::{Tables, visit_tables};
 use toml::Value;
+
+#[cfg(feature = "cli")]
+pub(crate) use wording::Wording;
 
 /// The beginning of all names of environment variables.
 pub const PREFIX: &str = "NODEWRIGHT_";
@@ -483,6 +479,81 @@ fn distance(a: &str, b: &str) -> usize {
     row[b.len()]
 }
 
+/// The name of a table and the name of a key. The table is empty for keys outside of tables.
+type KeyName = (&'static str, &'static str);
+
+/// The source of a value. A greater source takes precedence.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Origin {
+    Default,
+    File,
+    Variable,
+    Flag,
+}
+
+/// A value of a configuration.
+#[derive(Clone, Debug)]
+struct Given {
+    value: Value,
+    origin: Origin,
+    /// The file, the variable or the flag.
+    place: String,
+    /// The key that was set. It differs from the key that has the value if one key stands for several.
+    key: KeyName,
+}
+
+/// A key without the type of its section.
+struct KnownKey {
+    /// The key's table; empty for keys outside of tables.
+    table: &'static str,
+    name: &'static str,
+    variable: fn(&str) -> Value,
+    is_path: bool,
+    example: &'static str,
+}
+
+impl KnownKey {
+    fn of<S>(table: &'static str, key: &Key<S>) -> Self {
+        KnownKey { table, name: key.name, variable: key.variable, is_path: key.is_path, example: key.example }
+    }
+
+    fn id(&self) -> KeyName {
+        (self.table, self.name)
+    }
+
+    /// Whether `name` means this key: `ring.copies` or `ring_copies`. `peers` is short for `has_peers`.
+    fn is(&self, name: &str) -> bool {
+        let path = path(self.id());
+        name == path || name == path.replace('.', "_") || (name, path.as_str()) == ("peers", "has_peers")
+    }
+}
+
+/// Returns the key as a file spells it in one line.
+fn path((table, name): KeyName) -> String {
+    if table.is_empty() { name.into() } else { format!("{table}.{name}") }
+}
+
+fn known() -> Vec<KnownKey> {
+    struct Known(Vec<KnownKey>);
+    impl Tables for Known {
+        fn table<S: Section + Default>(&mut self, _: fn(&mut Node, S) -> &mut Node) {
+            self.0.extend(S::KEYS.iter().map(|key| KnownKey::of(S::NAME, key)));
+        }
+    }
+    let mut known = Known(top_level_keys().map(|key| KnownKey::of("", key)).collect());
+    visit_tables(&mut known);
+    known.0
+}
+
+/// Replaces a first segment `~` by the user's home folder.
+///
+/// # Errors
+/// The user has no home folder.
+pub(crate) fn with_home(path: PathBuf) -> Result<PathBuf, &'static str> {
+    let Ok(rest) = path.strip_prefix("~") else { return Ok(path) };
+    Ok(std::env::home_dir().ok_or("'~' needs a home folder: set HOME, or write the whole path")?.join(rest))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -595,7 +666,7 @@ mod tests {
                 "alpha.toml: unknown key 'zebra'; `nodewright config --example` prints all keys, and CHANGELOG.md names those that are gone",
                 "alpha.toml: port = \"x\" is not accepted: a port from 0 to 65535",
                 "alpha.toml: has_delivery = [\"uniformly\"] is not accepted: a list of best_effort, best_effort.fifo, \
-                 reliable, reliable.fifo, reliable.causal, uniform, uniform.fifo, uniform.causal, uniform.all_ack",
+             reliable, reliable.fifo, reliable.causal, uniform, uniform.fifo, uniform.causal, uniform.all_ack",
                 "alpha.toml: exclude_after = 5 is not accepted: a duration as \"500ms\", \"5s\", \"2m\" or \"1h\"",
                 "the key 'name' is missing: write name = \"alpha\", or set NODEWRIGHT_NAME",
             ]
@@ -617,7 +688,7 @@ mod tests {
     #[test]
     fn the_variables_of_a_kubernetes_service_are_ignored() {
         let links = "PORT=tcp://10.0.0.9:7000 PORT_7000_TCP=tcp://10.0.0.9:7000 PORT_7000_TCP_PORT=7000 \
-                     PORT_7000_TCP_ADDR=10.0.0.9 SERVICE_HOST=10.0.0.9 SERVICE_PORT=7000 SERVICE_PORT_HTTP=80";
+                 PORT_7000_TCP_ADDR=10.0.0.9 SERVICE_HOST=10.0.0.9 SERVICE_PORT=7000 SERVICE_PORT_HTTP=80";
         let variables = ["", "RING_"].into_iter().flat_map(|service| {
             let pairs = links.split(' ').filter_map(|link| link.split_once('='));
             pairs.map(move |(name, text)| (format!("{PREFIX}{service}{name}"), text.to_string()))

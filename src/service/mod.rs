@@ -1,6 +1,6 @@
 //! The services. Each has one folder with its pure core, its builder call and handles (`api`), and its servers and clients.
 //!
-//! A service stands above the node, and joins it as a [`Part`](crate::node::Part). It imports another service only if it
+//! A service stands above the node, and joins it as a `Part` (see `node/part.rs`). It imports another service only if it
 //! is built on that service: `sharing` on `ring` and `stego`, and `cloud` on all. What several services need belongs in
 //! a lower layer.
 //!

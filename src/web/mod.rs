@@ -1,10 +1,10 @@
-//! The HTTP server, and two of its fronts: the REST API of the document store, and the web [`pages`].
+//! What the web servers of the node and of all services share. This layer imports no service.
 //!
 //! | folder | what |
 //! |---|---|
-//! | `server` | connections, limits and access checks; knows no service |
-//! | [`pages`] | web pages for people |
-//! | `documents` | the REST API and its client |
+//! | `server` | the HTTP server: connections, limits and access checks |
+//! | `pages` | the frame and the login of all web pages, and the page of a node |
+//! | `tls` | certificates and handshakes, for servers and for their clients |
 
 #[cfg(feature = "pages")]
 pub mod pages;

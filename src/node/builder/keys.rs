@@ -1,8 +1,7 @@
 //! The top-level keys of a configuration file. Each key corresponds to a method of [`Node`], except `token_file` and
 //! `heartbeat`: the configuration copies their values to other keys.
 
-use super::Node;
-use super::limits::LIMITS;
+use super::{LIMITS, Node};
 use crate::base::settings::{Key, Setting};
 use crate::protocol::delivery::Delivery;
 use std::path::PathBuf;

@@ -4,11 +4,11 @@
 //! |---|---|
 //! | `members` | the one list of members; the steps of a removal |
 //! | `files` | the interface to the service that stores files outside of the log |
-//! | `images` | the copies of the replicated state that backups are reading |
-//! | `messages`, `service` | the requests of `nodewright cluster`; their handler |
+//! | `levels` | the cluster level and the limits |
+//! | `messages`, `service` | the requests of `nodewright cluster`; their handler, also for backups |
 
 mod files;
-mod images;
+mod levels;
 mod members;
 pub mod messages;
 mod service;

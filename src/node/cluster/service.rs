@@ -2,18 +2,20 @@
 
 use super::super::builder::Node;
 use super::super::running::Running;
-use super::images::Images;
 use super::members::Removal;
-use super::messages::{ClusterRequest, LOCAL_TIMEOUT, OwnCopies, SERVICE, UNKNOWN_REQUEST, encoded};
+use super::messages::{ClusterRequest, LOCAL_TIMEOUT, OpenImage, OwnCopies, SERVICE, UNKNOWN_REQUEST, encoded};
 use crate::base::access_key::{AccessKey, KeyRing};
 use crate::base::error::{CallError, Effect};
 use crate::base::id::NodeId;
 use crate::component::Waiter;
 use crate::node::overview::health::has_seat;
 use crate::protocol::access_keys::{KeyChange, question};
-use crate::protocol::replicated_log::{CompactLog, Consistency, ReadStatus, TransferLeadership};
+use crate::protocol::replicated_log::{CompactLog, Consistency, ReadStatus, TransferLeadership, Visit};
 use crate::protocol::request::Request;
+use bytes::Bytes;
+use flume::{Receiver, RecvTimeoutError};
 use serde::Serialize;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Time for the answer of another member. Further requests wait meanwhile.
@@ -32,6 +34,14 @@ impl Node {
         if !self.on_built_in_service(SERVICE, handler) {
             self.bad(".has_replicated_log(..)", format!("the service '{SERVICE}' exists already"), "rename your own");
         }
+    }
+}
+
+impl Running {
+    /// Returns the access keys without their secrets, as a majority confirms them.
+    pub(crate) fn access_keys(&self, timeout: Duration) -> Result<Vec<AccessKey>, CallError> {
+        let keys = KeyRing::decode(&self.call(question(Consistency::Linearizable), timeout)?.reply);
+        keys.map(|keys| keys.listed()).ok_or_else(|| CallError::Failed("the keys cannot be decoded".into()))
     }
 }
 
@@ -96,10 +106,41 @@ fn change_key(node: &Running, change: &KeyChange, timeout: Duration) -> Result<(
     Ok(())
 }
 
-impl Running {
-    /// Returns the access keys without their secrets, as a majority confirms them.
-    pub(crate) fn access_keys(&self, timeout: Duration) -> Result<Vec<AccessKey>, CallError> {
-        let keys = KeyRing::decode(&self.call(question(Consistency::Linearizable), timeout)?.reply);
-        keys.map(|keys| keys.listed()).ok_or_else(|| CallError::Failed("the keys cannot be decoded".into()))
+/// Bytes in one answer.
+const PART_BYTES: usize = 4 << 20;
+
+/// Time without a read after which the copy is dropped.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+
+/// The copy of the replicated state (*image*) that a backup is reading: its number, and its parts. An empty part is the last.
+///
+/// A copy can take as much memory as the state. So a node keeps one at a time, and drops it when its reader is gone.
+#[derive(Default)]
+struct Images(Mutex<(u64, Option<Receiver<Bytes>>)>);
+
+impl Images {
+    fn open(&self, node: &Running, timeout: Duration) -> Result<OpenImage, CallError> {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.1.as_ref().is_some_and(|parts| !parts.is_disconnected()) {
+            return Err(CallError::Refused("another backup is reading from this node: try again in a minute".into()));
+        }
+        let (visit, image) = Visit::image();
+        let (head, bytes, parts) = image.take(node.call(visit, timeout))?.encode(PART_BYTES);
+        // Without a buffer, the producer lives until the reader has its last part.
+        let (sender, receiver) = flume::bounded(0);
+        let produce = move || _ = parts.chain([Bytes::new()]).try_for_each(|part| sender.send_timeout(part, IDLE_MAX));
+        let thread = std::thread::Builder::new().name("nw-backup".into());
+        thread.spawn(produce).map_err(|error| CallError::Refused(error.to_string()))?;
+        *last = (last.0 + 1, Some(receiver));
+        Ok(OpenImage { number: last.0, head, bytes })
+    }
+
+    fn read(&self, number: u64, timeout: Duration) -> Result<Bytes, CallError> {
+        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let dropped = || CallError::Refused("the node has dropped its copy of the state: repeat the backup".into());
+        last.1.filter(|_| last.0 == number).ok_or_else(dropped)?.recv_timeout(timeout).map_err(|error| match error {
+            RecvTimeoutError::Timeout => CallError::TimedOut(timeout),
+            RecvTimeoutError::Disconnected => dropped(),
+        })
     }
 }

@@ -1,56 +1,21 @@
-//! The user's machine without a cluster.
+//! The user's machine without a cluster: the reference for the cluster's results.
+//!
+//! The model also checks by itself that the machine is deterministic, that its snapshot holds all its state, and that
+//! the moment of a migration does not matter.
 
-use super::recording::Step;
-use crate::base::encoding::{from_described, to_whole};
+use crate::base::encoding::{from_described, from_whole, to_described, to_whole};
 use crate::protocol::own_machines::{Applied, StateMachine, content_hash, guarded};
 use crate::sim::check::Violation;
 use bytes::Bytes;
-use serde::Serialize;
-use std::fmt;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use std::{fmt, io};
 
 /// A report shows so many characters of a value.
 const SHOWN_CHARS_MAX: usize = 300;
 
 /// The name of a user's property, and its test.
 pub(super) type Invariant<M> = (&'static str, Box<dyn Fn(&M) -> bool + Send + Sync>);
-
-/// A user's value, for comparisons and reports. The order of hash maps does not count.
-#[derive(Clone, Debug)]
-pub(super) struct Value {
-    hash: Result<u64, String>,
-    shown: String,
-}
-
-impl Value {
-    pub(super) fn of(value: &impl Serialize) -> Self {
-        let mut shown = serde_json::to_string(value).unwrap_or_else(|_| "(a value without a JSON form)".into());
-        if let Some((end, _)) = shown.char_indices().nth(SHOWN_CHARS_MAX) {
-            shown.replace_range(end.., "..");
-        }
-        Value { hash: content_hash(value), shown }
-    }
-}
-
-impl PartialEq for Value {
-    fn eq(&self, other: &Self) -> bool {
-        self.hash == other.hash
-    }
-}
-
-impl fmt::Display for Value {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.shown)
-    }
-}
-
-/// What a list of steps does to a machine.
-pub(super) struct Replay {
-    /// The output of each step.
-    pub(super) outputs: Vec<Value>,
-    /// The first state, and the state after each step.
-    pub(super) states: Vec<Value>,
-}
 
 /// The commands of one world, and a single machine that computes the expected results.
 pub(super) struct Model<'a, M> {
@@ -85,14 +50,14 @@ impl<'a, M: StateMachine> Model<'a, M> {
     }
 
     /// Applies all commands in the order in which they were drawn.
-    pub(super) fn rehearse(&self) -> Result<Replay, Violation> {
+    pub(super) fn dry_run(&self) -> Result<Replay, Violation> {
         self.replay(&self.drawn_order())
     }
 
-    /// Repeats the rehearsal: first in the same way, and then with a snapshot after each command.
-    pub(super) fn repeat(&self, rehearsal: &Replay) -> Result<(), Violation> {
+    /// Repeats the dry run: first in the same way, and then with a snapshot after each command.
+    pub(super) fn repeat(&self, dry_run: &Replay) -> Result<(), Violation> {
         let steps = self.drawn_order();
-        let difference = |again: Replay| self.difference(&steps, rehearsal, &again);
+        let difference = |again: Replay| self.difference(&steps, dry_run, &again);
         if let Some(difference) = difference(self.replay(&steps)?) {
             let advice = "Use `at.time` instead of a clock, `BTreeMap` instead of `HashMap`, and no random numbers";
             return Err(Violation::new("determinism", format!("in two equal runs, {difference}. {advice}")));
@@ -151,6 +116,43 @@ impl<'a, M: StateMachine> Model<'a, M> {
     }
 }
 
+/// What a list of steps does to a machine.
+pub(super) struct Replay {
+    /// The output of each step.
+    pub(super) outputs: Vec<Value>,
+    /// The first state, and the state after each step.
+    pub(super) states: Vec<Value>,
+}
+
+/// A user's value, for comparisons and reports. The order of hash maps does not count.
+#[derive(Clone, Debug)]
+pub(super) struct Value {
+    hash: Result<u64, String>,
+    shown: String,
+}
+
+impl Value {
+    pub(super) fn of(value: &impl Serialize) -> Self {
+        let mut shown = serde_json::to_string(value).unwrap_or_else(|_| "(a value without a JSON form)".into());
+        if let Some((end, _)) = shown.char_indices().nth(SHOWN_CHARS_MAX) {
+            shown.replace_range(end.., "..");
+        }
+        Value { hash: content_hash(value), shown }
+    }
+}
+
+impl PartialEq for Value {
+    fn eq(&self, other: &Self) -> bool {
+        self.hash == other.hash
+    }
+}
+
+impl fmt::Display for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.shown)
+    }
+}
+
 /// Encodes a value that must be equal after decoding.
 fn encoded<T: Serialize + serde::de::DeserializeOwned>(what: &str, value: &T) -> Result<Bytes, Violation> {
     let checked = to_whole(value).map(Bytes::from);
@@ -158,10 +160,116 @@ fn encoded<T: Serialize + serde::de::DeserializeOwned>(what: &str, value: &T) ->
 }
 
 /// Returns a copy that has passed through a snapshot.
-pub(super) fn copied<M: StateMachine>(machine: &M) -> Result<M, Violation> {
+fn copied<M: StateMachine>(machine: &M) -> Result<M, Violation> {
     let mut bytes = Vec::new();
     let copy = guarded("the snapshot", || {
         machine.snapshot(&mut bytes).and_then(|()| M::restore(&mut bytes.as_slice())).map_err(|why| why.to_string())
     });
     copy.map_err(|why| Violation::new("encoding", format!("the state {}: {why}", Value::of(machine))))
+}
+
+/// One application of a command.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Step {
+    /// The number of the command.
+    pub(super) command: u32,
+    index: u64,
+    time: Duration,
+}
+
+impl Step {
+    fn new(command: u32, at: Applied) -> Self {
+        Step { command, index: at.index, time: at.time }
+    }
+
+    pub(super) fn at(&self) -> Applied {
+        Applied::new(self.index, self.time)
+    }
+}
+
+/// A user's machine with a list of the commands that it has applied.
+///
+/// The list shows what became of commands whose outcome no client has learnt, and which state a read has seen. So the
+/// check for linearizability needs no search for an order.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Recording<M> {
+    steps: Vec<Step>,
+    machine: M,
+}
+
+impl<M> Recording<M> {
+    pub(super) fn new(machine: M) -> Self {
+        Recording { steps: Vec::new(), machine }
+    }
+
+    pub(super) fn steps(&self) -> &[Step] {
+        &self.steps
+    }
+
+    pub(super) fn machine(&self) -> &M {
+        &self.machine
+    }
+}
+
+impl<M: StateMachine> StateMachine for Recording<M> {
+    const NAME: &'static str = M::NAME;
+    type Command = (u32, M::Command);
+    type Output = M::Output;
+
+    fn apply(&mut self, at: Applied, (number, command): Self::Command) -> M::Output {
+        self.steps.push(Step::new(number, at));
+        self.machine.apply(at, command)
+    }
+
+    /// The user's own format follows the steps, because it is part of the check.
+    fn snapshot(&self, out: &mut dyn io::Write) -> io::Result<()> {
+        let steps = to_described(&self.steps).map_err(io::Error::other)?;
+        out.write_all(&(steps.len() as u64).to_le_bytes())?;
+        out.write_all(&steps)?;
+        self.machine.snapshot(out)
+    }
+
+    fn restore(snapshot: &mut dyn io::Read) -> io::Result<Self> {
+        let (mut length, mut steps) = ([0; 8], Vec::new());
+        snapshot.read_exact(&mut length)?;
+        io::copy(&mut io::Read::take(&mut *snapshot, u64::from_le_bytes(length)), &mut steps)?;
+        Ok(Recording { steps: from_described(&steps).map_err(io::Error::other)?, machine: M::restore(snapshot)? })
+    }
+}
+
+/// Takes the encoded commands of one world.
+pub(super) type MigrationCheck = Box<dyn Fn(&[Bytes]) -> Result<(), Violation> + Send + Sync>;
+
+/// Applies each command before the migration and after it, and compares the states and the outputs.
+pub(super) fn commutes<Old: StateMachine, M: StateMachine>(
+    mut old: Old,
+    migrate: impl Fn(Old) -> M,
+    commands: &[Bytes],
+) -> Result<(), Violation> {
+    let violation = |why: String| Violation::new("migration", why);
+    let migrated = |old: &Old| {
+        let copy = copied(old)?;
+        guarded("the migration", || Ok(migrate(copy))).map_err(violation)
+    };
+    let (mut new, mut compared) = (migrated(&old)?, 0);
+    for (number, bytes) in (0..).zip(commands) {
+        // An old program never applies a command that it does not know.
+        let Ok(old_command) = from_whole(bytes) else { continue };
+        let command: M::Command = from_described(bytes).map_err(|why| Violation::new("encoding", why))?;
+        let (shown, at) = (Value::of(&command), Applied::new(number + 1, Duration::from_millis(100 * number)));
+        let apply = || Ok((Value::of(&old.apply(at, old_command)), Value::of(&new.apply(at, command))));
+        let outputs = guarded("apply", apply).map_err(violation)?;
+        let states = (Value::of(&migrated(&old)?), Value::of(&new));
+        if let Some((what, (a, b))) = [("output", outputs), ("state", states)].iter().find(|(_, (a, b))| a != b) {
+            return Err(violation(format!(
+                "the command {shown} gives the {what} {a} before the migration, and {b} after it. The nodes migrate at \
+                 different commands, so they would differ: make this change with a new command"
+            )));
+        }
+        compared += 1;
+    }
+    if compared == 0 && !commands.is_empty() {
+        return Err(violation("the earlier machine knows none of the drawn commands: draw some of its own".into()));
+    }
+    Ok(())
 }

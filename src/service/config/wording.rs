@@ -3,7 +3,7 @@
 //! The checks of a node name builder calls, such as `Ring::copies(9)`. Each such call has a key, so the call can be
 //! replaced by what the person wrote, `--replicas 9`. A suggested call is spelt in the same way as the mistake.
 
-use super::given::{Given, KeyName, KnownKey, Origin, known, path};
+use super::{Given, KeyName, KnownKey, Origin, known, path};
 use crate::base::settings::toml_value;
 use crate::component::WiringFault;
 use crate::node::StartError;

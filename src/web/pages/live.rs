@@ -6,8 +6,7 @@
 //! A browser opens at most six connections to a server. So a hidden tab closes its stream, and visible tabs share one.
 //! Browsers allow that sharing only on loopback and with TLS.
 
-use super::frame::{self, Scripts};
-use super::page::Page;
+use super::page::{self, Page, Scripts};
 use crate::base::access_key::AccessKey;
 use crate::web::server::keys::KeyChecker;
 use axum_core::body::Body;
@@ -85,7 +84,7 @@ async fn publish(page: Arc<dyn Page>, newest: &watch::Sender<Bytes>) {
 }
 
 fn render(page: &dyn Page) -> Bytes {
-    let document = frame::document(page, &page.view(), Scripts::Live);
+    let document = page::document(page, &page.view(), Scripts::Live);
     // A line break in a name must not end the event.
     format!("data: {}\n\n", document.as_str().replace(['\r', '\n'], "\ndata: ")).into()
 }

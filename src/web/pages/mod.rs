@@ -2,10 +2,9 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `page` `form` | the interface that a page implements; decoding of forms |
-//! | `markup` `frame` | escaping; the header and the assets that all pages share |
-//! | `gate` `token` | access control: every request passes the gate |
-//! | `pictures` | the page of a peer |
+//! | `page` | the interface that a page implements; the document and the assets that all pages share |
+//! | `form`, `markup` | decoding of forms; HTML with escaping |
+//! | `gate` | access control with the token, cookies and access keys: every request passes it |
 //! | `site` | routes, limits and response headers |
 //! | `cluster` | the page of a node, with JSON and metrics |
 //! | `live` | server-sent events, rendered once for all watchers |
@@ -14,7 +13,6 @@
 
 mod cluster;
 mod form;
-mod frame;
 mod gate;
 mod live;
 mod markup;
@@ -22,14 +20,14 @@ mod page;
 mod site;
 #[cfg(test)]
 mod tests;
-pub(crate) mod token;
 
 #[cfg(all(feature = "ring", feature = "http"))]
 pub(crate) use cluster::METRICS_TYPE;
 pub use cluster::{ClusterPage, ClusterSource, OwnFigure, StateLists};
 pub use form::Fields;
+pub(crate) use gate::random_text;
+pub use gate::{TOKEN_FILE, page_token};
 pub(crate) use markup::html;
 pub use markup::{Html, ToHtml};
 pub use page::{Asset, Page, PageReply, PageRequest, PageView, Sky};
 pub use site::{PageServer, Site};
-pub use token::{TOKEN_FILE, page_token};

@@ -2,10 +2,9 @@
 
 use super::cluster::states;
 use super::form::Fields;
-use super::frame::{self, Scripts};
 use super::gate::{self, Gate};
 use super::live::Streams;
-use super::page::{FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView};
+use super::page::{self, Scripts, FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView};
 use crate::base::access_key::{AccessKey, Need, Right};
 use crate::web::server::auth::{self, AccessError, BearerToken};
 use crate::web::server::connections::{TURN_TIMEOUT, keep_until_sent};
@@ -129,7 +128,7 @@ impl Site {
             let refusal = self.text(405, &format!("This address takes only {allowed}."));
             return ([(header::ALLOW, allowed)], refusal).into_response();
         }
-        if let Some(asset) = path.strip_prefix("/assets/").and_then(|name| frame::asset(&*self.page, name)) {
+        if let Some(asset) = path.strip_prefix("/assets/").and_then(|name| page::asset(&*self.page, name)) {
             return self.response(asset);
         }
         let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
@@ -208,7 +207,7 @@ impl Site {
         let own_address = format!("{}{}", if is_https { "https://" } else { "" }, public_host(headers));
         let is_browser = headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/html"));
         let reply = match is_browser {
-            true => document(&*self.page, 401, &frame::login_needed(&own_address), Scripts::None),
+            true => document(&*self.page, 401, &page::login_needed(&own_address), Scripts::None),
             false => PageReply::text(401, "The token is missing or wrong. Nothing was done."),
         };
         ([(header::WWW_AUTHENTICATE, "Bearer")], self.response(reply)).into_response()
@@ -287,7 +286,7 @@ impl std::fmt::Debug for Site {
 }
 
 fn document(page: &dyn Page, status: u16, view: &PageView, scripts: Scripts) -> PageReply {
-    let markup = frame::document(page, view, scripts).as_str().to_owned();
+    let markup = page::document(page, view, scripts).as_str().to_owned();
     PageReply::Content(status, "text/html; charset=utf-8", markup.into())
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `server` `key_pair` `chain` | a server's certificate, which follows its files; one reading of them; its dates and names |
+//! | `server` `chain` | a server's certificate, which is reloaded when its files change; checks of its dates and names |
 //! | `node_port` | sessions of the ring's and the image service's clients |
 //! | `client` | the authorities that a client trusts; its handshake, and why a handshake failed |
 //! | `endpoint` `endpoints` | a server's address, and whether it needs TLS; a client's list of servers, and the order in which it tries them |
@@ -21,8 +21,6 @@ mod endpoint;
 #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
 mod endpoints;
 mod error;
-#[cfg(feature = "tls")]
-mod key_pair;
 #[cfg(feature = "tls")]
 mod node_port;
 #[cfg(feature = "tls")]

@@ -22,7 +22,7 @@ use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::PictureId;
 use crate::service::sharing::peer::{Catalog, Handover, OpenPicture};
 use crate::service::sharing::records::GrantStatus;
-use crate::web::pages::token::random_text;
+use crate::web::pages::random_text;
 use bytes::Bytes;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};

@@ -1,13 +1,8 @@
 //! The page *Cluster*: a sentence, a picture, and the tables that prove the sentence.
 //! The page only reads, unless the program lets it delete states.
 
-mod cells;
-mod copies;
-mod labels;
 mod metrics;
-mod nodes;
-mod past;
-mod services;
+mod sections;
 pub(super) mod states;
 
 #[cfg(all(feature = "ring", feature = "http"))]
@@ -87,15 +82,15 @@ impl Page for ClusterPage {
         let history = self.0.history(HistorySpan::FiveSeconds).unwrap_or_default();
         let sections = [
             verdict(&overview.verdict),
-            nodes::table(&overview),
-            nodes::hearing(&overview),
-            past::charts(&history),
-            past::events(&overview),
-            services::sections(&overview, &self.0.sharing()),
-            services::gauges(&self.0.gauges()),
+            sections::nodes_table(&overview),
+            sections::round_trip_table(&overview),
+            sections::charts(&history),
+            sections::events(&overview),
+            sections::services(&overview, &self.0.sharing()),
+            sections::gauges(&self.0.gauges()),
             self.1.links(),
-            services::components(&overview),
-            Html::data(&json!({ "nodes": nodes::drawing(&overview), "past": past::drawing(&history) })),
+            sections::components(&overview),
+            Html::data(&json!({ "nodes": sections::mesh_data(&overview), "past": sections::chart_data(&history) })),
         ];
         self.framed(overview.verdict.headline, overview.verdict.health, sections.into_iter().collect())
     }
@@ -125,7 +120,7 @@ impl Page for ClusterPage {
             "/copies.json" => copies().map(|copies| PageReply::json(200, &json!(copies))),
             "/copies" => copies().map(|copies| {
                 let health = copies.files.iter().map(|file| file.health).max().unwrap_or_default();
-                PageReply::View(200, self.framed("Copies".into(), health, copies::table(&copies)))
+                PageReply::View(200, self.framed("Copies".into(), health, sections::copies_table(&copies)))
             }),
             _ => return None,
         };

@@ -2,7 +2,7 @@
 //!
 //! Keys travel in the address, also for a deletion: a browser would change the line ends in a form's field.
 
-use super::cells;
+use super::sections::html_table;
 use crate::base::encoding::cbor_to_json;
 use crate::base::error::{CallError, Effect};
 use crate::base::words::percent_encoded;
@@ -95,7 +95,7 @@ fn list(name: &str, source: &dyn StateSource, prefix: &str, after: Option<&str>)
         PATH,
         name,
         prefix,
-        cells::table("names", "Keys", &["Key"], keys.iter().map(row).collect()),
+        html_table("names", "Keys", &["Key"], keys.iter().map(row).collect()),
         next.unwrap_or_default(),
     );
     let sentence = if keys.is_empty() { "No such key has a stored state." } else { "Each key has a stored state." };

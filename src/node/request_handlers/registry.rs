@@ -2,7 +2,6 @@
 
 use super::super::handle::NodeHandle;
 use super::super::message_body::{BodyType, EXPECTED_ANSWER, MessageBody, decode, encode};
-use super::responder::{Respond, Responder};
 use crate::base::error::Effect;
 use crate::base::error::texts::NO_SUCH_HANDLER;
 use crate::base::id::{Incarnation, Kind};
@@ -10,6 +9,7 @@ use crate::component::Waiter;
 use crate::protocol::request::{self, ComponentRoute, HandlerReply, Params, Request, service_name};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -33,6 +33,47 @@ impl<T> Deref for TypedRequest<T> {
     }
 }
 
+/// Answers one request of [`Node::on_deferred_request`](crate::Node::on_deferred_request), from any thread or task.
+///
+/// If it is dropped without an answer, the caller gets [`CallError::Failed`](crate::CallError::Failed) at once.
+/// Until then the request counts towards the handler's limit, even if the caller has given up.
+#[must_use = "the request fails when its responder is dropped"]
+pub struct Responder<R> {
+    respond: Option<Respond>,
+    encode: fn(Result<R, String>) -> HandlerReply,
+}
+
+impl<R> Responder<R> {
+    fn new(respond: Respond, encode: fn(Result<R, String>) -> HandlerReply) -> Self {
+        Responder { respond: Some(respond), encode }
+    }
+
+    /// Sends the answer. An `Err` refuses the request: the caller learns that nothing was done.
+    ///
+    /// The answer is dropped if the caller has given up, or if either node has stopped or restarted.
+    pub fn send(mut self, answer: Result<R, String>) {
+        let reply = (self.encode)(answer);
+        if let Some(respond) = self.respond.take() {
+            respond(reply);
+        }
+    }
+}
+
+impl<R> Drop for Responder<R> {
+    fn drop(&mut self) {
+        if let Some(respond) = self.respond.take() {
+            // The handler may have done a part of its work, so this is no refusal.
+            respond(HandlerReply::Failed("the handler dropped its responder without an answer".into()));
+        }
+    }
+}
+
+impl<R> fmt::Debug for Responder<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Responder({})", std::any::type_name::<R>())
+    }
+}
+
 /// Where and when a handler that returns its answer runs.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(in crate::node) enum Schedule {
@@ -46,6 +87,7 @@ pub(in crate::node) enum Schedule {
 
 /// The [`Waiter`] shows whether the requester is still there.
 type ReturningHandler = Arc<dyn Fn(&Request, &Waiter) -> HandlerReply + Send + Sync>;
+
 type DeferredHandler = Arc<dyn Fn(&Request, Respond) + Send + Sync>;
 
 /// A handler's closure, with the way to run it.
@@ -240,3 +282,6 @@ impl Versions {
         self.handlers.iter().all(|(_, handler)| matches!(handler, Handler::Returning(Schedule::Short, _)))
     }
 }
+
+/// Sends the reply to one request.
+pub(super) type Respond = Box<dyn FnOnce(HandlerReply) + Send + Sync>;

@@ -11,35 +11,101 @@
 //! component's thread, and its answer comes back as a call. Statistics use separate threads, so a slow handler never
 //! delays them. A request whose caller has gone does not start.
 
-mod handlers;
 mod queue;
-mod responder;
-
-pub use handlers::TypedRequest;
-pub(super) use handlers::{Handlers, Schedule};
-pub use responder::Responder;
+mod registry;
 
 use super::handle::NodeHandle;
+use super::message_body::MessageBody;
+use super::outgoing_request::{NodeRef, typed_answer, typed_request};
 use super::send_window::as_callback;
-pub use super::stats::STATS;
 use super::stats::{StatsCollector, StatsScope};
 use crate::base::error::{CallError, Fault};
 use crate::base::id::Kind;
 use crate::component::{
-    self, Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, RestartPolicy, RunMode, Token,
+    self, Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
+    Token,
 };
-use crate::protocol::request::{self, ComponentRoute, HandlerReply, Request};
+use crate::protocol::request::{self, ComponentRoute, HandlerReply, PatientRequest, Request};
 use crate::runtime::Handle;
-use handlers::Handler;
 use queue::{Place, Queue, shortened, started_at};
-use responder::Respond;
+use registry::{Handler, Respond};
 use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+pub(super) use registry::{Handlers, Schedule};
+pub use registry::{Responder, TypedRequest};
+
+pub use super::stats::STATS;
+
 /// The component's name.
 pub const NAME: &str = "services";
+
+/// A typed request as a [`Call`], for components: `R` is the answer. The call's deadline is the request's deadline.
+///
+/// It behaves as [`Running::request`](crate::Running::request), on any node that a [`Node`](crate::Node) has built.
+///
+/// ```
+/// # use nodewright::component::{Context, Input, NetComponent};
+/// # use nodewright::{Ask, CallError, Encoding, MessageBody, error::Fault};
+/// # use std::time::Duration;
+/// # #[derive(serde::Serialize, serde::Deserialize)]
+/// # struct Number(u64);
+/// # impl MessageBody for Number {
+/// #     const KIND: &'static str = "number";
+/// #     const ENCODING: Encoding = Encoding::SelfDescribing;
+/// # }
+/// struct Curious(Option<Number>);
+///
+/// impl NetComponent for Curious {
+///     const NAME: &'static str = "curious";
+///     type Message = ();
+///     type Signal = Result<Number, CallError>;
+///
+///     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+///         match input {
+///             Input::Started(_) => {
+///                 let deadline = cx.now() + Duration::from_secs(5);
+///                 cx.call(Ask::<Number>::new("beta", &Number(12)), deadline, |answer| answer);
+///             }
+///             Input::Signal(answer) => self.0 = answer.ok(),
+///             _ => {}
+///         }
+///         Ok(())
+///     }
+/// }
+/// ```
+pub struct Ask<R> {
+    request: Result<PatientRequest, CallError>,
+    answer: PhantomData<fn() -> R>,
+}
+
+impl<R: MessageBody> Ask<R> {
+    /// Encodes `request` for the node `to`. If it cannot be encoded, the call is refused.
+    pub fn new<'w, Q: MessageBody>(to: impl Into<NodeRef<'w>>, request: &Q) -> Self {
+        Ask { request: typed_request::<Q, R>(to.into(), request), answer: PhantomData }
+    }
+}
+
+// The component `request` runs on the threads of the links, and restarts the node if it fails. So the user's
+// `Deserialize` runs in `services`.
+impl<R: MessageBody + Send + 'static> Call for Ask<R> {
+    type To = Services;
+    type Reply = R;
+    type Error = CallError;
+}
+
+impl<R> fmt::Debug for Ask<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.request {
+            Ok(request) => write!(f, "Ask({} to {:?})", request.name, request.to),
+            Err(refusal) => write!(f, "Ask({refusal})"),
+        }
+    }
+}
 
 /// Highest limit of a concurrent or deferred handler: as many requests as one peer may have open.
 pub(super) const CONCURRENCY_MAX: usize = 1024;
@@ -69,7 +135,7 @@ enum Signal {
 
 impl ServicesSignal {
     /// A signal that runs `then` in the component.
-    pub(super) fn then(then: impl FnOnce(&mut Context<'_, Services>) + Send + 'static) -> Self {
+    fn then(then: impl FnOnce(&mut Context<'_, Services>) + Send + 'static) -> Self {
         ServicesSignal(Signal::Then(Box::new(then)))
     }
 
@@ -292,5 +358,16 @@ impl NetComponent for Services {
         into.row("requests running", self.queue.running());
         into.row("requests waiting", self.queue.waiting());
         into.row("handlers panicked", self.panicked);
+    }
+}
+
+impl<R: MessageBody + Send + 'static> Answers<Ask<R>> for Services {
+    fn answer(&mut self, ask: Ask<R>, reply: Reply<Ask<R>>, cx: &mut Context<'_, Self>) {
+        match ask.request {
+            Ok(request) => cx.call(request, reply.deadline(), move |answer| {
+                ServicesSignal::then(move |cx| reply.send(typed_answer(answer), cx))
+            }),
+            Err(refusal) => reply.send(Err(refusal), cx),
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! The cluster level and the limits, for the user's threads and for clients.
 
-use super::client::NodeClient;
-use super::running::Running;
 use crate::base::error::CallError;
+use crate::node::client::NodeClient;
+use crate::node::running::Running;
 use crate::protocol::replicated_log::{LevelRequest, LevelStatus, REQUEST};
 use std::time::Duration;
 

@@ -1,10 +1,11 @@
-//! Reads a node's identity from the replicated log in its directory.
+//! Reads the log's directory directly: before the log runs, and for facts that a component's disk operations do not give.
 
 use super::builder::Node;
 use crate::base::id::NodeId;
-use crate::protocol::replicated_log::{IDENTITY, NAME, read_identity};
+use crate::protocol::replicated_log::{FileFacts, IDENTITY, NAME, read_identity};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 impl Node {
     /// Takes the id that the replicated log in `dir` belongs to. The node may then have a new name or address. Without
@@ -40,6 +41,33 @@ fn owner(dir: &Path) -> Option<NodeId> {
 pub(crate) fn has_group(dir: &Path) -> bool {
     fs::read_dir(dir.join(NAME).join(crate::protocol::replicated_log::SNAPSHOTS))
         .is_ok_and(|mut files| files.next().is_some())
+}
+
+/// The files of the log in a node's directory.
+pub(crate) struct LogFiles(PathBuf);
+
+impl LogFiles {
+    pub(crate) fn of(node_dir: &Path) -> Self {
+        LogFiles(node_dir.join(NAME))
+    }
+}
+
+impl FileFacts for LogFiles {
+    /// A move within one file system keeps this time. Linux lets no program set it.
+    fn created(&self, name: &str) -> Option<u64> {
+        let created = fs::metadata(self.0.join(name)).and_then(|file| file.created()).ok()?;
+        u64::try_from(created.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()
+    }
+
+    fn bytes_in(&self, folder: &str) -> u64 {
+        bytes_below(&self.0.join(folder))
+    }
+}
+
+fn bytes_below(folder: &Path) -> u64 {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let sized = entries.filter_map(|entry| Some((entry.metadata().ok()?, entry)));
+    sized.map(|(facts, entry)| if facts.is_dir() { bytes_below(&entry.path()) } else { facts.len() }).sum()
 }
 
 #[cfg(test)]
