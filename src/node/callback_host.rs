@@ -59,6 +59,7 @@ pub(super) struct NodeState {
     pub(super) http_load: Arc<crate::web::LoadMeter>,
     /// The current leader, if the node takes part in an election.
     pub(super) leader: LeaderView,
+    /// The services of the node, for readiness, metrics and the commands of operators.
     pub(super) parts: super::AddedParts,
     pub(super) sender: NodeSender,
     /// See [`Node::slow_callback_after`](super::Node::slow_callback_after).
@@ -72,7 +73,7 @@ pub(super) struct NodeState {
 #[derive(Clone)]
 pub(super) struct CallbackHostFactory {
     pub(super) manifest: Manifest,
-    pub(super) shelf: ClosureSlot<Callbacks>,
+    pub(super) slot: ClosureSlot<Callbacks>,
     pub(super) shared: Arc<NodeState>,
     /// Whether callbacks are timed. False in the simulator, where a callback takes no time.
     pub(super) timed: bool,
@@ -82,7 +83,7 @@ pub(super) struct CallbackHostFactory {
 
 /// The component that runs the user's callbacks.
 pub(super) struct CallbackHost {
-    recipe: CallbackHostFactory,
+    factory: CallbackHostFactory,
     hosted: BorrowedCallbacks,
     me: Incarnation,
     batch: BatchInfo,
@@ -98,14 +99,17 @@ pub(super) struct CallbackHost {
 }
 
 impl CallbackHost {
-    pub(super) fn new(recipe: CallbackHostFactory) -> Self {
+    pub(super) fn new(factory: CallbackHostFactory) -> Self {
         let me = Incarnation::new(NodeId(0), 0);
         let id = MessageId { origin: me, delivery: Kind(0), batch: 0, index: 0 };
         let batch = BatchInfo { id, delivery: None, origin_name: "".into(), messages: None };
-        let hosted =
-            BorrowedCallbacks { callbacks: BorrowedClosures::of(&recipe.shelf), panicked: 0, simulated: !recipe.timed };
+        let hosted = BorrowedCallbacks {
+            callbacks: BorrowedClosures::of(&factory.slot),
+            panicked: 0,
+            simulated: !factory.timed,
+        };
         CallbackHost {
-            recipe,
+            factory,
             hosted,
             me,
             batch,
@@ -121,16 +125,16 @@ impl CallbackHost {
         self.me = start_info.me;
         self.batch.id.origin = start_info.me;
         self.batch.origin_name = start_info.name.clone();
-        self.recipe.shared.peer_directory.begin(start_info.me.node, &start_info.name);
+        self.factory.shared.peer_directory.begin(start_info.me.node, &start_info.name);
         self.peers_changed = true;
-        self.recipe.shared.windows.open(start_info.me);
+        self.factory.shared.windows.open(start_info.me);
     }
 
     /// Begins a batch: looks up the origin's name and the delivery once for all its messages.
     fn begin(&mut self, delivered: &Delivered<'_>, cx: &mut Context<'_, Self>) {
-        self.lap(cx);
+        self.time_callbacks(cx);
         if self.batch.id.origin.node != delivered.id.origin.node {
-            self.batch.origin_name = self.recipe.shared.peer_directory.name(delivered.id.origin.node);
+            self.batch.origin_name = self.factory.shared.peer_directory.name(delivered.id.origin.node);
         }
         if self.batch.id.delivery != delivered.via {
             self.batch.delivery = Delivery::of_kind(delivered.via);
@@ -148,7 +152,7 @@ impl CallbackHost {
                 first: delivered.id,
                 stamp: delivered.stamp.clone(),
                 bytes: delivered.batch.run().clone(),
-                sender: self.recipe.shared.sender.clone(),
+                sender: self.factory.shared.sender.clone(),
             })
         });
     }
@@ -165,7 +169,7 @@ impl CallbackHost {
             return;
         };
         let index = delivered.id.index;
-        let heard = match content {
+        let outcome = match content {
             Content::Bytes(body) => {
                 self.hosted.call("a message", |callbacks| callbacks.message(batch, index, body));
                 None
@@ -174,15 +178,17 @@ impl CallbackHost {
                 self.hosted.call("a typed message", |callbacks| callbacks.typed(batch, index, envelope, body))
             }
         };
-        match heard {
+        match outcome {
             Some(CallbackOutcome::Unknown) => self.counted.unknown += 1,
             Some(CallbackOutcome::OtherVersion(sent)) => {
                 self.counted.unknown += 1;
-                self.dropped(sent, || format!("this node has no callback for {}; add one with .on(..)", sent.label()));
+                self.note_undecodable(sent, || {
+                    format!("this node has no callback for {}; add one with .on(..)", sent.label())
+                });
             }
             Some(CallbackOutcome::Undecodable(sent, why)) => {
                 self.counted.undecodable += 1;
-                self.dropped(sent, || format!("{why}; the sender's type differs, so give it another VERSION"));
+                self.note_undecodable(sent, || format!("{why}; the sender's type differs, so give it another VERSION"));
             }
             Some(CallbackOutcome::Called) | None => {}
         }
@@ -190,9 +196,9 @@ impl CallbackHost {
 
     /// Notes a message of the current batch that no callback can read.
     #[cold]
-    fn dropped(&mut self, sent: BodyType, why: impl FnOnce() -> String) {
+    fn note_undecodable(&mut self, sent: BodyType, why: impl FnOnce() -> String) {
         let (origin, kind, version) = (self.batch.id.origin, sent.kind, Some(sent.version));
-        // Looking at a few events only keeps the cost linear, whatever a peer sends.
+        // Only the newest events are searched, so that a peer that sends many kinds cannot cause quadratic work.
         let mut recent = self.undecodable.iter_mut().rev().take(8);
         match recent.find(|it| (it.origin, it.kind, it.version) == (origin, kind, version)) {
             Some(event) => event.count += 1,
@@ -201,7 +207,7 @@ impl CallbackHost {
     }
 
     /// Calls the callbacks for a notification about a node. `what` becomes the body of their message.
-    fn news(&mut self, message_type: MessageType, incarnation: Incarnation, name: &Arc<str>, what: &'static str) {
+    fn notify(&mut self, message_type: MessageType, incarnation: Incarnation, name: &Arc<str>, what: &'static str) {
         let batch = Arc::new(MessageBatch {
             message_type,
             receiver: self.me,
@@ -210,53 +216,53 @@ impl CallbackHost {
             first: MessageId { origin: incarnation, delivery: Kind(0), batch: 0, index: 0 },
             stamp: Timestamps::default(),
             bytes: Bytes::from_static(what.as_bytes()),
-            sender: self.recipe.shared.sender.clone(),
+            sender: self.factory.shared.sender.clone(),
         });
         self.hosted.call(what, |callbacks| callbacks.message(&batch, 0, &batch.bytes));
     }
 
     fn peer(&mut self, change: &PeerChange) {
-        self.recipe.shared.peer_directory.change(change);
+        self.factory.shared.peer_directory.change(change);
         self.peers_changed = true;
         // The origin of the last batch may have just connected, so its name may be known now.
-        self.batch.origin_name = self.recipe.shared.peer_directory.name(self.batch.id.origin.node);
+        self.batch.origin_name = self.factory.shared.peer_directory.name(self.batch.id.origin.node);
         match change {
             PeerChange::Known { incarnation, name, .. } => {
-                self.news(MessageType::JoinedNode, *incarnation, name, "joined")
+                self.notify(MessageType::JoinedNode, *incarnation, name, "joined")
             }
             PeerChange::Connected(_) | PeerChange::Disconnected(_) => {}
             PeerChange::Ended { incarnation, why } => {
-                let name = self.recipe.shared.peer_directory.name(incarnation.node);
+                let name = self.factory.shared.peer_directory.name(incarnation.node);
                 let what = match why {
                     EndReason::Restarted => "ended: the node restarted",
                     EndReason::Excluded => "excluded by the voters",
                     EndReason::Left => "left",
                 };
-                self.news(MessageType::EndedNode, *incarnation, &name, what);
+                self.notify(MessageType::EndedNode, *incarnation, &name, what);
             }
         }
     }
 
     fn event(&mut self, event: &AnyEvent) {
         if let Some(suspicion @ Suspicion { incarnation, name, suspected }) = event.get() {
-            self.recipe.shared.peer_directory.suspect(suspicion);
+            self.factory.shared.peer_directory.suspect(suspicion);
             self.peers_changed = true;
             match suspected {
-                true => self.news(MessageType::FailedNode, *incarnation, name, "failed: suspected"),
-                false => self.news(MessageType::RestoredNode, *incarnation, name, "restored"),
+                true => self.notify(MessageType::FailedNode, *incarnation, name, "failed: suspected"),
+                false => self.notify(MessageType::RestoredNode, *incarnation, name, "restored"),
             }
         }
         self.hosted.call(event.event_type().name, |callbacks| callbacks.event(event));
     }
 
-    /// Reports the callbacks since the last lap if they were slow. The clock
-    /// is read once a batch, not once a message.
-    fn lap(&mut self, cx: &mut Context<'_, Self>) {
-        if !self.recipe.timed {
+    /// Reports the callbacks since the last call if they were slow, and restarts the timer. The clock is read once per
+    /// batch, not once per message.
+    fn time_callbacks(&mut self, cx: &mut Context<'_, Self>) {
+        if !self.factory.timed {
             return;
         }
-        let (now, slow_after) = (Instant::now(), self.recipe.shared.slow_after);
-        self.recipe.shared.busy.begin(now);
+        let (now, slow_after) = (Instant::now(), self.factory.shared.slow_after);
+        self.factory.shared.busy.begin(now);
         if let Some(took) = self.began.replace(now).map(|began| now - began).filter(|took| *took >= slow_after) {
             self.counted.slow += 1;
             let on = format!("a batch or event of {}", self.batch.origin_name);
@@ -267,7 +273,7 @@ impl CallbackHost {
 
     /// Publishes the list of online nodes if it is new.
     fn publish_online(&mut self, cx: &mut Context<'_, Self>) {
-        let peer_directory = &self.recipe.shared.peer_directory;
+        let peer_directory = &self.factory.shared.peer_directory;
         let me = Member { incarnation: self.me, name: peer_directory.name(self.me.node) };
         let online = Online::new(me, peer_directory.list());
         if self.online != online {
@@ -278,12 +284,12 @@ impl CallbackHost {
 
     /// Sends the messages of callbacks in the simulator, where the node has no handle.
     fn send_waiting(&self, cx: &mut Context<'_, Self>) {
-        for Outgoing { to, message } in self.recipe.shared.sender.take_waiting() {
-            let to_one = |node| (self.recipe.private, Target::Node(node));
+        for Outgoing { to, message } in self.factory.shared.sender.take_waiting() {
+            let to_one = |node| (self.factory.private, Target::Node(node));
             let (via, target) = match to {
                 Recipient::All(delivery) => (delivery, Target::All),
                 Recipient::Id(node) => to_one(node),
-                Recipient::Name(name) => match self.recipe.shared.peer_directory.named(&name) {
+                Recipient::Name(name) => match self.factory.shared.peer_directory.named(&name) {
                     Some(node) => to_one(node),
                     None => {
                         log::warn!(target: "nodewright::app", "a callback sends to '{name}', which was never connected");
@@ -302,20 +308,20 @@ impl NetComponent for CallbackHost {
     type Signal = ();
 
     fn manifest(&self) -> Manifest {
-        self.recipe.manifest.clone()
+        self.factory.manifest.clone()
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
             Input::Started(start_info) => self.started(start_info),
             Input::Delivered(delivered) => self.delivered(&delivered, cx),
-            Input::Progress(progress) => self.recipe.shared.windows.progress(progress),
+            Input::Progress(progress) => self.factory.shared.windows.progress(progress),
             Input::Event(event) => {
-                self.lap(cx);
+                self.time_callbacks(cx);
                 self.event(event);
             }
             Input::Peer(change) => {
-                self.lap(cx);
+                self.time_callbacks(cx);
                 self.peer(change);
             }
             _ => {}
@@ -325,15 +331,15 @@ impl NetComponent for CallbackHost {
 
     fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         if self.began.is_some() {
-            self.lap(cx);
+            self.time_callbacks(cx);
             self.began = None; // waiting for the mailbox does not count as callback time
-            self.recipe.shared.busy.end();
+            self.factory.shared.busy.end();
         }
         self.batch.messages = None;
-        self.recipe.shared.delivered.store(self.counted.delivered, Ordering::Relaxed);
+        self.factory.shared.delivered.store(self.counted.delivered, Ordering::Relaxed);
         self.hosted.callbacks.give_back();
         self.undecodable.drain(..).for_each(|event| cx.publish(event));
-        if !self.recipe.timed {
+        if !self.factory.timed {
             self.send_waiting(cx);
         }
         if std::mem::take(&mut self.peers_changed) {
@@ -354,7 +360,7 @@ impl NetComponent for CallbackHost {
 /// Closes the send windows of this incarnation, regardless of how it ended.
 impl Drop for CallbackHost {
     fn drop(&mut self) {
-        self.recipe.shared.windows.close(self.me);
+        self.factory.shared.windows.close(self.me);
     }
 }
 
@@ -498,7 +504,7 @@ impl Callbacks {
     }
 
     fn typed(&mut self, batch: &Arc<MessageBatch>, index: u32, envelope: Envelope, body: &[u8]) -> CallbackOutcome {
-        let (mut heard, mut via) = (None, batch.delivery);
+        let (mut outcome, mut via) = (None, batch.delivery);
         // The sender of a private message does not choose between the two best-effort deliveries.
         if batch.message_type == MessageType::PrivateMessage {
             let mut choices = via.into_iter().chain([Delivery::BestEffort, Delivery::BestEffortFifo]);
@@ -509,12 +515,12 @@ impl Callbacks {
         for (delivery, known, body_type, call) in &mut self.typed {
             if via == Some(*delivery) && *known == envelope {
                 match call(Message::of_batch(batch, index, body)) {
-                    Ok(()) => heard = heard.or(Some(CallbackOutcome::Called)),
-                    Err(why) => heard = Some(CallbackOutcome::Undecodable(*body_type, why)),
+                    Ok(()) => outcome = outcome.or(Some(CallbackOutcome::Called)),
+                    Err(why) => outcome = Some(CallbackOutcome::Undecodable(*body_type, why)),
                 }
             }
         }
-        heard.unwrap_or_else(|| {
+        outcome.unwrap_or_else(|| {
             let mut of_delivery = self.typed.iter().filter(|(delivery, ..)| via == Some(*delivery));
             let sibling = of_delivery.find_map(|(_, _, body_type, _)| body_type.sibling(envelope));
             sibling.map_or(CallbackOutcome::Unknown, CallbackOutcome::OtherVersion)
@@ -565,19 +571,19 @@ struct SlotState<T> {
 
 /// One incarnation's access to the slot. Returns the closures to the slot when dropped.
 struct BorrowedClosures<T> {
-    shelf: ClosureSlot<T>,
+    slot: ClosureSlot<T>,
     closures: Option<Box<T>>,
 }
 
 impl<T> BorrowedClosures<T> {
-    fn of(shelf: &ClosureSlot<T>) -> Self {
-        BorrowedClosures { shelf: shelf.clone(), closures: None }
+    fn of(slot: &ClosureSlot<T>) -> Self {
+        BorrowedClosures { slot: slot.clone(), closures: None }
     }
 
     /// Borrows the closures. Blocks while another incarnation uses them.
     #[inline]
     fn get(&mut self) -> &mut T {
-        let shared = &self.shelf.shared;
+        let shared = &self.slot.shared;
         self.closures.get_or_insert_with(|| Self::wait_for(shared))
     }
 
@@ -595,8 +601,8 @@ impl<T> BorrowedClosures<T> {
     /// Returns borrowed closures to the slot.
     fn give_back(&mut self) {
         if let Some(closures) = self.closures.take() {
-            *self.shelf.shared.place.lock().unwrap_or_else(PoisonError::into_inner) = Some(closures);
-            self.shelf.shared.returned.notify_one();
+            *self.slot.shared.place.lock().unwrap_or_else(PoisonError::into_inner) = Some(closures);
+            self.slot.shared.returned.notify_one();
         }
     }
 }

@@ -46,7 +46,8 @@ impl Node {
         self.compose(self.no_closures(), Driver::Threads).map(|composed| composed.plan)
     }
 
-    /// The description of the closures without the closures, to check a node that does not run yet.
+    /// Returns the manifest and the routes of the closures, but leaves the closures in the node. That is enough for a
+    /// plan or a check, after which the node can still be started.
     pub(super) fn no_closures(&self) -> Closures {
         Closures {
             manifest: self.app_manifest(),
@@ -82,8 +83,8 @@ impl Node {
     pub(super) fn compose(&self, closures: Closures, driver: Driver) -> Result<ComposedNode, WiringReport> {
         let Closures { manifest, routes, callbacks, handlers } = closures;
         let timed = driver == Driver::Threads; // timing the callbacks needs a real clock
-        let shelf = ClosureSlot::new(callbacks);
-        let closures = (shelf.clone(), handlers.clone());
+        let slot = ClosureSlot::new(callbacks);
+        let closures = (slot.clone(), handlers.clone());
         let shared = Arc::new(NodeState {
             windows: Arc::new(SendWindows::new(self.limits.window_bytes)),
             peer_directory: Arc::default(),
@@ -107,34 +108,37 @@ impl Node {
         let certificate = Default::default();
         let stats = StatsCollector::new(&self.name, shared.clone(), certificate);
         let clocks = self.clocks();
+        // Private messages use the best-effort delivery, in FIFO order if the node has that.
         let asked = self.asked_deliveries().into_iter();
         let private = asked.filter(|it| it.guarantee() == Guarantee::BestEffort).max().unwrap_or(Delivery::BestEffort);
-        let recipe = CallbackHostFactory { manifest, shelf, shared: shared.clone(), timed, private };
+        let factory = CallbackHostFactory { manifest, slot, shared: shared.clone(), timed, private };
         let (threads, for_services) = (self.limits.service_threads, stats.clone());
-        let mut parts = vec![
-            RequestedComponent::new(Factory::new(move || CallbackHost::new(recipe.clone())), "Node::new(..)"),
+        let mut components = vec![
+            RequestedComponent::new(Factory::new(move || CallbackHost::new(factory.clone())), "Node::new(..)"),
             RequestedComponent::new(
                 Factory::new(move || Services::new(handlers.clone(), threads, for_services.clone())),
                 "Node::new(..)",
             ),
         ];
-        parts.extend(self.detectors.iter().map(|(config, call)| self.detector_part(*config, call)));
-        parts.extend(self.deliveries.iter().map(|(delivery, call)| self.delivery_part(*delivery, call, &clocks)));
+        components.extend(self.detectors.iter().map(|(config, call)| self.detector_component(*config, call)));
+        components
+            .extend(self.deliveries.iter().map(|(delivery, call)| self.delivery_component(*delivery, call, &clocks)));
+        // Simulator traces depend on this order of the components.
         let mut assembly = Assembly::new(driver, &shared, &stats);
         self.parts.iter().for_each(|part| part.add_components(self, &mut assembly));
-        let mut between = Vec::from_iter(self.election_part(&shared.leader));
-        between.extend(self.lamport_clock.then(|| lamport_part(&clocks)));
-        between.extend(self.vector_clock.then(|| vector_part(&clocks)));
-        between.extend(self.own.iter().cloned());
-        parts.extend(assembly.around(between));
+        let mut between = Vec::from_iter(self.election_component(&shared.leader));
+        between.extend(self.lamport_clock.then(|| lamport_component(&clocks)));
+        between.extend(self.vector_clock.then(|| vector_component(&clocks)));
+        between.extend(self.user_components.iter().cloned());
+        components.extend(assembly.around(between));
         let routes = self.parts.iter().fold(routes, |routes, part| part.add_routes(routes));
         let others = self.peers.len().max(self.started_together).min(self.most_peers).max(1);
-        let resolved = resolve(&self.name, parts, &self.catalogue(routes, &clocks), others);
+        let resolved = resolve(&self.name, components, &self.catalogue(routes, &clocks), others);
         let faults = self.value_faults();
         match resolved {
             Ok((stack, mut plan)) if faults.is_empty() => {
                 plan.about = self.about(others);
-                self.state_memory(&mut plan, &clocks);
+                self.correct_memory_ceilings(&mut plan, &clocks);
                 Ok(ComposedNode { stack, plan, shared, stats, clocks })
             }
             Ok(_) => Err(WiringReport { node: self.name.clone(), faults }),
@@ -147,22 +151,22 @@ impl Node {
 
     /// Returns the clocks that the user requested or that a component requires.
     fn clocks(&self) -> Clocks {
-        let required = |name| self.own.iter().any(|part| part.factory.manifest().requires.contains(&name));
+        let required = |name| self.user_components.iter().any(|part| part.factory.manifest().requires.contains(&name));
         Clocks::new(self.lamport_clock || required("clock.lamport"), self.vector_clock || required("clock.vector"))
     }
 
-    fn detector_part(&self, config: failure_detector::Config, call: &str) -> RequestedComponent {
+    fn detector_component(&self, config: failure_detector::Config, call: &str) -> RequestedComponent {
         let config = if self.assume_synchrony { config.assuming_synchrony() } else { config };
         RequestedComponent::new(Factory::new(move || Detector::new(config)), call)
     }
 
-    fn delivery_part(&self, delivery: Delivery, call: &str, clocks: &Clocks) -> RequestedComponent {
+    fn delivery_component(&self, delivery: Delivery, call: &str, clocks: &Clocks) -> RequestedComponent {
         let config = self.delivery_config(delivery, clocks);
         RequestedComponent::new(Factory::new(move || Broadcast::new(config.clone())), call)
     }
 
     /// Corrects the memory limits in the plan: manifests do not know this node's window and budget.
-    fn state_memory(&self, plan: &mut Plan, clocks: &Clocks) {
+    fn correct_memory_ceilings(&self, plan: &mut Plan, clocks: &Clocks) {
         let peers = plan.peers;
         for component in &mut plan.components {
             if let Ok(delivery) = component.name.parse() {
@@ -192,7 +196,7 @@ impl Node {
         let mut catalogue = Catalogue::from([
             (
                 "failure_detector",
-                WhenMissing::Add(self.detector_part(phi, ".has_phi_detector(8.0, Duration::from_millis(200))")),
+                WhenMissing::Add(self.detector_component(phi, ".has_phi_detector(8.0, Duration::from_millis(200))")),
             ),
             (
                 "failure_detector.accurate",
@@ -213,12 +217,12 @@ impl Node {
                 WhenMissing::Add(RequestedComponent::new(membership, format!(".exclude_after({exclude_after:?})"))),
             ),
             ("request", WhenMissing::Add(RequestedComponent::new(requests, ".on_request(..)"))),
-            ("clock.lamport", WhenMissing::Add(lamport_part(clocks))),
-            ("clock.vector", WhenMissing::Add(vector_part(clocks))),
+            ("clock.lamport", WhenMissing::Add(lamport_component(clocks))),
+            ("clock.vector", WhenMissing::Add(vector_component(clocks))),
         ]);
         for delivery in Delivery::ALL {
             let call = format!(".has_delivery(Delivery::{delivery:?})");
-            catalogue.insert(delivery.capability(), WhenMissing::Add(self.delivery_part(delivery, &call, clocks)));
+            catalogue.insert(delivery.capability(), WhenMissing::Add(self.delivery_component(delivery, &call, clocks)));
         }
         catalogue
     }
@@ -326,12 +330,12 @@ pub(crate) fn listen_text(listen: Option<&str>, port: u16) -> String {
     }
 }
 
-fn lamport_part(clocks: &Clocks) -> RequestedComponent {
+fn lamport_component(clocks: &Clocks) -> RequestedComponent {
     let clocks = clocks.clone();
     RequestedComponent::new(Factory::new(move || LamportClock::new(clocks.clone())), ".has_lamport_clock()")
 }
 
-fn vector_part(clocks: &Clocks) -> RequestedComponent {
+fn vector_component(clocks: &Clocks) -> RequestedComponent {
     let clocks = clocks.clone();
     RequestedComponent::new(Factory::new(move || VectorTime::new(clocks.clone())), ".has_vector_clock()")
 }

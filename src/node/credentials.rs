@@ -1,7 +1,8 @@
 //! Decides who may use a node, and provides the credentials that the node needs for that.
 //!
-//! A node has two kinds of doors. Clients of its services show the *token*. Other nodes, and operators with commands such
-//! as `cluster backup`, show the *secret*. Either door leads to all data, so a node that guards one door guards both.
+//! There are two credentials. Clients of the services send the *token*. Other nodes, and operators with commands such as
+//! `cluster backup`, prove that they have the *secret*. Either way leads to all data, so a node that demands one
+//! credential also demands the other. Such a node is *guarded*.
 //!
 //! A guarded node takes a credential that it was not given from its directory. A lone node makes it there. Nodes of one
 //! cluster need the same credentials, so a node that knows other nodes refuses to start instead.
@@ -65,7 +66,7 @@ impl Node {
         }
     }
 
-    /// Closes a node that only this process uses. Returns its secret and its token, which are never stored.
+    /// Guards a node that only this process uses, with a new secret and a new token. Returns both; they are never stored.
     pub(crate) fn temporary_credentials(&mut self) -> Result<(ClusterSecret, String), KeyError> {
         let (secret, token) = (ClusterSecret::generate()?, new_token()?);
         self.secret = Some(Secret::Temporary(secret.clone()));

@@ -13,7 +13,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// Time between two looks at the requester, during a call [on its behalf](NodeHandle::on_behalf_of).
+/// How often a call [on behalf of a client](NodeHandle::on_behalf_of) checks whether that client is still there.
 const REQUESTER_CHECK: Duration = Duration::from_millis(10);
 
 /// Calls the components of one node, tells its time and runs tasks on it. Code that uses only this handle runs
@@ -122,7 +122,7 @@ impl NodeHandle {
         async move { outcome(answer.await) }
     }
 
-    // The type of a call is erased first, so that programs compile its way only once.
+    // This function takes a call with its type erased, so that it is compiled once and not for each type of call.
     fn send(&self, call: AnyCall, timeout: Duration) -> Result<AnswerReceiver, CallError> {
         Ok(match self.driver_of(&call)? {
             Driver::Threads(caller) => caller.send(call, timeout),
@@ -141,7 +141,8 @@ impl NodeHandle {
         answered.answer().await
     }
 
-    /// Lets other tasks run now and then. In the simulator each call waits anyway, and a seed must repeat its run.
+    /// Yields now and then, so that a task whose calls are answered at once cannot starve the others. The simulator
+    /// needs no yield, because each call waits there.
     pub(super) async fn share_thread(&self) {
         if let Some(Driver::Threads(_)) = self.slot.driver.get() {
             crate::runtime::share_thread().await;
@@ -172,7 +173,7 @@ impl NodeHandle {
     /// with the start. Callbacks use tasks to wait for answers.
     ///
     /// All tasks of a node share one thread, so they must not block. Blocking calls are refused there. A broadcast with
-    /// a full window, or the wait for a receipt, holds up all tasks: use their `try_` or `_async` twins.
+    /// a full window, or the wait for a receipt, holds up all tasks: use their `try_` or `_async` forms.
     /// If the node was built or started inside a Tokio runtime, tasks can use its sockets and timers; that needs the
     /// feature `tokio`. A task that panics is logged and dropped.
     ///
@@ -224,7 +225,7 @@ impl NodeHandle {
         self.tag.as_ref().filter(|tag| tag.0 == kind).map(|tag| &*tag.1)
     }
 
-    /// Refuses to block where no answer could arrive meanwhile.
+    /// Fails in the simulator, where a blocked thread would stop the world that has to produce the answer.
     pub(crate) fn may_block(&self) -> Result<(), CallError> {
         match self.slot.driver.get() {
             Some(Driver::Simulated(_)) => Err(cannot_block()),

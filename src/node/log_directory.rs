@@ -37,7 +37,8 @@ fn owner(dir: &Path) -> Option<NodeId> {
     read_identity(&identity).map(|(node, _)| node)
 }
 
-/// Whether the replicated log in `dir` is part of a group. A log has its first snapshot from then on.
+/// Returns whether the replicated log in `dir` belongs to a cluster. A log writes its first snapshot when it bootstraps
+/// or joins one.
 pub(crate) fn has_group(dir: &Path) -> bool {
     fs::read_dir(dir.join(NAME).join(crate::protocol::replicated_log::SNAPSHOTS))
         .is_ok_and(|mut files| files.next().is_some())
@@ -53,7 +54,8 @@ impl LogFiles {
 }
 
 impl FileFacts for LogFiles {
-    /// A move within one file system keeps this time. Linux lets no program set it.
+    /// The log detects a copied directory by this time: a move within one file system keeps it, and Linux lets no
+    /// program set it.
     fn created(&self, name: &str) -> Option<u64> {
         let created = fs::metadata(self.0.join(name)).and_then(|file| file.created()).ok()?;
         u64::try_from(created.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()

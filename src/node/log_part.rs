@@ -28,7 +28,7 @@ use std::sync::Arc;
 pub(super) struct LogPart {
     /// The last builder call that added the log.
     call: Option<String>,
-    /// The user or a service has asked for the log, so nobody may exchange the replica for one of another group.
+    /// Whether something depends on this replica's data, so that the node must not drop it to join another cluster.
     is_shared: bool,
     may_change_cluster: bool,
     /// The call that added the balancer.
@@ -44,7 +44,7 @@ pub(super) struct LogPart {
 }
 
 impl LogPart {
-    /// Whether the node leaves the other members of its directory behind.
+    /// Returns whether the node bootstraps a new cluster from its directory, without the members listed there.
     pub(super) fn founds_group(&self) -> bool {
         #[cfg(feature = "replicated_log")]
         return self.new_group.is_some();
@@ -93,7 +93,7 @@ impl Node {
         self.parts.log.cluster = u64::from_str_radix(id, 16).ok().filter(|_| id.len() == 16);
         if self.parts.log.cluster.is_none() {
             let fix = "copy the id from `nodewright cluster members`";
-            self.bad(format!(".cluster_id({id:?})"), "an id has 16 hexadecimal digits", fix);
+            self.add_fault(format!(".cluster_id({id:?})"), "an id has 16 hexadecimal digits", fix);
         }
         self
     }
@@ -115,7 +115,7 @@ impl Node {
     /// node's address. In the simulator, each node is a zone of its own.
     pub fn zone(&mut self, name: &str) -> &mut Self {
         if !(1..=64).contains(&name.len()) || name.contains(char::is_control) {
-            self.bad(
+            self.add_fault(
                 format!(".zone({name:?})"),
                 "a zone has 1 to 64 bytes, and no control character",
                 ".zone(\"rack-1\")",
@@ -150,11 +150,11 @@ impl Node {
         self.exchangeable_log_at(dir, call)
     }
 
-    /// Adds the log for a service that can move to the log of another group.
+    /// As [`Node::log_at`], for a service that can drop its replica to join another cluster.
     pub(crate) fn exchangeable_log_at(&mut self, dir: PathBuf, call: String) -> &mut Self {
         if let Some(other) = self.dir.as_ref().filter(|other| **other != dir) {
             let problem = format!("a node has one directory, and this one has {} already", other.display());
-            self.bad(&call, problem, "give both calls the same directory");
+            self.add_fault(&call, problem, "give both calls the same directory");
         }
         self.dir = Some(dir);
         #[cfg(feature = "replicated_log")]
@@ -169,9 +169,9 @@ impl Node {
     pub(crate) fn log_has_other_users(&self) -> bool {
         let is_of_log = |need: &&str| ["replicated_log", "replicated_map", "delivery.total"].contains(need);
         self.parts.log.is_shared
-            || self.total.is_some()
+            || self.total_order_call.is_some()
             || self.election.is_some()
-            || self.own.iter().any(|part| part.factory.manifest().requires.iter().any(is_of_log))
+            || self.user_components.iter().any(|part| part.factory.manifest().requires.iter().any(is_of_log))
     }
 
     /// Lets a client move this node into a cluster that was started separately, as the ring's `NODE NEXT` does. The
@@ -204,19 +204,20 @@ impl Node {
     pub fn balance_log_leader(&mut self) -> &mut Self {
         let call = ".balance_log_leader()";
         if cfg!(not(feature = "load")) {
-            self.bad(call, "this program was built without measuring load", "build it with the feature `load`");
+            self.add_fault(call, "this program was built without measuring load", "build it with the feature `load`");
         }
         self.parts.log.balancer = Some(call.into());
         self
     }
 
-    /// For commands without options for the limits: the defaults must not replace the limits of an existing cluster.
+    /// Keeps the limits that the log has recorded. Commands without options for the limits need this, because their
+    /// defaults would otherwise replace the limits of an existing cluster.
     pub(crate) fn keeps_limits(&mut self) -> &mut Self {
         self.parts.log.keeps_limits = true;
         self
     }
 
-    /// Lets the log found a group of its own from its directory. The addresses of the earlier members are ignored.
+    /// Lets the log bootstrap a new cluster from its directory. The addresses of the earlier members are ignored.
     #[cfg(feature = "replicated_log")]
     pub(crate) fn founds(&mut self, group: replicated_log::NewGroup) -> &mut Self {
         self.parts.log.new_group = Some(group);
@@ -247,7 +248,7 @@ impl Part for LogPart {
         if let (Some(zone), None) = (&self.zone, &self.call) {
             wrong.push(Wrong::new(format!(".zone({zone:?})"), "only a replicated log uses zones", add_log));
         }
-        if let (Some(call), None) = (&node.total, &self.call) {
+        if let (Some(call), None) = (&node.total_order_call, &self.call) {
             wrong.push(Wrong::new(call, "total order needs a replicated log, and this node has none", add_log));
         }
         if let (Some(call), false) = (&self.call, cfg!(feature = "replicated_log")) {
@@ -257,7 +258,8 @@ impl Part for LogPart {
         wrong
     }
 
-    /// A log beside the nodes of an `up` command would be a second, empty store.
+    /// Refuses the directory of a local cluster (`nodewright .. up`), whose nodes are in subdirectories. A log beside
+    /// them would be a second, empty store, and the user would think that the data is lost.
     #[cfg(feature = "replicated_log")]
     fn check_host(&self, node: &Node) -> Vec<WiringFault> {
         let (Some(call), Some(dir)) = (&self.call, &node.dir) else { return Vec::new() };
@@ -282,7 +284,8 @@ impl Part for LogPart {
     #[cfg(feature = "replicated_log")]
     fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
         let Some(call) = &self.call else { return };
-        // Only at a fixed port can a cluster look for a member. Without a secret, the node is a local experiment.
+        // A node with an empty or copied directory waits a moment, in case an existing cluster is looking for it. That can
+        // happen only at a fixed port. A node without a secret is a local experiment, and bootstraps at once.
         let has_fixed_port = node.listen.as_ref().map_or(node.port != 0, |address| !address.ends_with(":0"));
         let may_be_missed = has_fixed_port && node.secret.is_some() && assembly.driver() == Driver::Threads;
         let dir: Option<PathBuf> = node.dir.clone().filter(|_| assembly.driver() == Driver::Threads);

@@ -58,15 +58,19 @@ impl Node {
         let call = self.parts.machines.call.unwrap_or(CALL);
         if !versions.is_ordered() {
             let call = format!("Versions::new({})", versions.present());
-            self.bad(call, "must be above the version of each migration", "Versions::new(1).migrate(0, ..)");
+            self.add_fault(call, "must be above the version of each migration", "Versions::new(1).migrate(0, ..)");
         }
         self.parts.machines.first_call.get_or_insert(call);
         if !(1..=NAME_BYTES_MAX).contains(&M::NAME.len()) {
             let problem = format!("the name {:?} is empty or has more than {NAME_BYTES_MAX} bytes", M::NAME);
-            self.bad(call, problem, "const NAME: &str = \"bank\";");
+            self.add_fault(call, problem, "const NAME: &str = \"bank\";");
         }
         if self.parts.machines.types.insert(M::NAME, MachineType::new(initial, versions)).is_some() {
-            self.bad(call, format!("two state machines are named '{}'", M::NAME), "give each machine its own NAME");
+            self.add_fault(
+                call,
+                format!("two state machines are named '{}'", M::NAME),
+                "give each machine its own NAME",
+            );
         }
         self
     }
@@ -97,7 +101,8 @@ impl Part for MachinesPart {
         call.map(|call| Wrong::new(call, problem, ".has_replicated_log(\"data\")")).into_iter().collect()
     }
 
-    /// Every log has the host, so that a node keeps the commands of machines that it lacks.
+    /// Every log has a [`MachineHost`], also without a user's machine, so that a node stores the commands of machines that
+    /// only other nodes have so far.
     fn add_machines(&self, _: &Node, mut log: replicated_log::Config) -> replicated_log::Config {
         if let Some(bytes) = self.snapshot_bytes {
             (log.snapshot_bytes, log.segment_bytes) = (bytes, bytes.max(4 << 10));
@@ -118,7 +123,7 @@ impl Part for MachinesPart {
 
 /// Proposes commands to the [`StateMachine`] `M` of one node, and reads its state. Any node of the log can do both.
 ///
-/// Each blocking method has a twin that returns a future. The futures work on any executor and in the simulator.
+/// Each blocking method has an `_async` form that returns a future. The futures work on any executor and in the simulator.
 #[non_exhaustive]
 pub struct MachineHandle<M> {
     node: NodeHandle,

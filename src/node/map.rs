@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The replicated map of a node: see [`Running::map`] and [`NodeHandle::map`].
 ///
-/// Each blocking function has a twin `.._async`, whose future works on any executor, in tasks of the node and in the
+/// Each blocking function has an `_async` form, whose future works on any executor, in tasks of the node and in the
 /// simulator. The futures own their arguments, and do nothing until they are polled.
 ///
 /// ```no_run
@@ -143,7 +143,7 @@ impl MapHandle {
     }
 }
 
-/// The asynchronous twins.
+/// The asynchronous forms.
 impl MapHandle {
     /// As [`MapHandle::commit`], without blocking.
     ///
@@ -371,9 +371,10 @@ impl MapHandle {
         }
     }
 
-    /// Returns the lease that `call` asks for. It exists before the call, so that its drop withdraws the call.
+    /// Returns the lease that `call` asks for. It is created before the call is sent: if the caller gives up, dropping the
+    /// lease withdraws the request, so a lease that is granted late is not held by nobody.
     fn expected(&self, call: &AcquireLease) -> Lease {
-        Lease { node: self.node.clone(), guard: Arc::new(Guard(call.lease())) }
+        Lease { node: self.node.clone(), guard: Arc::new(ReleaseOnDrop(call.lease())) }
     }
 
     fn acquire(&self, call: AcquireLease, timeout: Duration) -> Result<Option<Lease>, CallError> {
@@ -447,7 +448,7 @@ impl Running {
 #[must_use = "dropping a lease releases it"]
 pub struct Lease {
     node: NodeHandle,
-    guard: Arc<Guard>,
+    guard: Arc<ReleaseOnDrop>,
 }
 
 impl Lease {
@@ -538,9 +539,9 @@ impl fmt::Debug for Lease {
 }
 
 /// Gives a lease up without a call, so that a drop never blocks.
-struct Guard(HeldLease);
+struct ReleaseOnDrop(HeldLease);
 
-impl Drop for Guard {
+impl Drop for ReleaseOnDrop {
     fn drop(&mut self) {
         self.0.give_up();
     }
@@ -552,8 +553,8 @@ fn still_taken(timeout: Duration) -> CallError {
     ))
 }
 
-/// Keeps only the errors after which a wait for a term is futile. At its deadline, a call is also refused for lack of
-/// a majority.
+/// Turns an error after which the wait for the lock should go on into `None`. A refusal is final, unless the call has
+/// run into its deadline (`is_overdue`): it is then refused only because no majority has answered.
 fn unless_final(term: Result<Option<Lease>, CallError>, is_overdue: bool) -> Result<Option<Lease>, CallError> {
     match term {
         Err(CallError::Refused(_)) if is_overdue => Ok(None),

@@ -183,7 +183,7 @@ impl Node {
 
     /// Returns the address at which clients reach the node. It is set when the node has bound its port.
     pub(crate) fn client_address(&self) -> Arc<OnceLock<String>> {
-        self.reached_at.clone()
+        self.client_address.clone()
     }
 
     /// Raises the number of [workers](Node::workers) to at least `count`.
@@ -204,7 +204,7 @@ impl Node {
         name: &str,
         handle: impl Fn(&Running, &Request, &Waiter) -> Result<Vec<u8>, (Effect, String)> + Send + Sync + 'static,
     ) -> bool {
-        let node = self.later.clone();
+        let node = self.running.clone();
         let handler = move |request: &Request, client: &Waiter| {
             handle(node.get().ok_or_else(|| (Effect::NotDone, "the node is starting".to_owned()))?, request, client)
         };

@@ -27,7 +27,7 @@ use crate::component::{
 };
 use crate::protocol::request::{self, ComponentRoute, HandlerReply, PatientRequest, Request};
 use crate::runtime::Handle;
-use queue::{Place, Queue, shortened, started_at};
+use queue::{Permit, Queue, shortened, started_at};
 use registry::{Handler, Respond};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -118,7 +118,8 @@ impl Handlers {
     }
 }
 
-/// Numbers the deferred requests. A responder can outlive the component, so the component cannot count itself.
+/// Numbers the deferred requests. The counter is global because a responder can outlive a restart of the component,
+/// and its late answer must not match a request of the new instance.
 static TICKETS: AtomicU64 = AtomicU64::new(0);
 
 /// The component's own inputs.
@@ -146,8 +147,7 @@ impl ServicesSignal {
 
 /// A job that has not ended.
 enum RunningHandler {
-    Handler(Place, ServiceCaller),
-    /// The statistics of all nodes if true, else of this one.
+    Handler(Permit, ServiceCaller),
     Statistics(StatsScope),
 }
 
@@ -159,12 +159,11 @@ pub struct Services {
     threads: usize,
     queue: Queue,
     stats: StatsCollector,
-    /// Callers that wait for the statistics of this node (`false`) or of all nodes (`true`). All callers that
-    /// wait for the same statistics get the result of one job.
+    /// Callers that wait for statistics. All callers with the same scope get the result of one job.
     collecting: BTreeMap<StatsScope, Vec<ServiceCaller>>,
     running: BTreeMap<Token, RunningHandler>,
     /// Requests whose responders have not answered, by ticket.
-    deferred: BTreeMap<u64, (Place, ServiceCaller)>,
+    deferred: BTreeMap<u64, (Permit, ServiceCaller)>,
     handled: u64,
     panicked: u64,
 }
@@ -203,11 +202,12 @@ impl Services {
     /// Starts the handlers of all requests that may run now.
     fn start_handlers(&mut self, cx: &mut Context<'_, Self>) {
         while let Some(next) = self.queue.next(cx.now()) {
-            let (place, request, caller) = (next.place, next.request, next.caller);
+            let (permit, request, caller) = (next.permit, next.request, next.caller);
             let gone = || HandlerReply::Refused("its caller has gone before it could start".into());
             match if caller.is_abandoned() { Err(gone()) } else { self.handlers.find(&request) } {
                 Ok(Handler::Returning(_, handle)) => {
-                    // On a slow machine, the thread starts much later. A simulated node has no runtime.
+                    // On a slow machine the job may start long after `now`, so it reads the clock again. A simulated node
+                    // has no such clock, and uses `now`.
                     let (runtime, now, deadline) = (self.stats.runtime(), cx.now(), next.deadline);
                     let requester = caller.waiter();
                     let run = move || match started_at(request, deadline, runtime.get().map_or(now, Handle::now)) {
@@ -215,20 +215,20 @@ impl Services {
                         None => HandlerReply::Refused("its timeout has passed before it could start".into()),
                     };
                     let token = cx.job(run, ServicesSignal::ended);
-                    self.running.insert(token, RunningHandler::Handler(place, caller));
+                    self.running.insert(token, RunningHandler::Handler(permit, caller));
                 }
                 Ok(Handler::Deferred { node, start, .. }) => {
                     let ticket = TICKETS.fetch_add(1, Ordering::Relaxed);
-                    self.deferred.insert(ticket, (place, caller));
+                    self.deferred.insert(ticket, (permit, caller));
                     let request: Request = shortened(request, next.deadline, cx.now());
                     let start = AssertUnwindSafe(|| start(&request, respond_to(ticket, node)));
                     if as_callback(|| catch_unwind(start)).is_err() {
-                        // The responder answers when it is dropped, and the handler may have passed it on.
-                        self.handler_panicked(place.service());
+                        // No reply is sent here: the handler may have passed its responder on, and a dropped one replies itself.
+                        self.handler_panicked(permit.service());
                     }
                 }
                 Err(refusal) => {
-                    self.queue.ended(place);
+                    self.queue.ended(permit);
                     caller.send(Ok(refusal), cx);
                     continue;
                 }
@@ -240,9 +240,9 @@ impl Services {
     /// Sends the result of a job to its callers. `None` means that the job panicked.
     fn ended(&mut self, token: Token, reply: Option<HandlerReply>, cx: &mut Context<'_, Self>) {
         match self.running.remove(&token) {
-            Some(RunningHandler::Handler(place, caller)) => {
-                self.queue.ended(place);
-                let reply = reply.unwrap_or_else(|| self.handler_panicked(place.service()));
+            Some(RunningHandler::Handler(permit, caller)) => {
+                self.queue.ended(permit);
+                let reply = reply.unwrap_or_else(|| self.handler_panicked(permit.service()));
                 caller.send(Ok(reply), cx);
                 self.start_handlers(cx);
             }
@@ -304,8 +304,8 @@ impl Call for Deferred {
 
 impl Answers<Deferred> for Services {
     fn answer(&mut self, deferred: Deferred, responder: component::Reply<Deferred>, cx: &mut Context<'_, Self>) {
-        if let Some((place, caller)) = self.deferred.remove(&deferred.ticket) {
-            self.queue.ended(place);
+        if let Some((permit, caller)) = self.deferred.remove(&deferred.ticket) {
+            self.queue.ended(permit);
             caller.send(Ok(deferred.reply), cx);
             self.start_handlers(cx);
         }

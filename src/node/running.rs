@@ -6,7 +6,7 @@ use super::handle::{NodeHandle, missing};
 use super::message_body::{MessageBody, encode};
 use super::outgoing_request::{NodeRef, RequestFuture, typed_answer, typed_request};
 use super::send_window::WaitPolicy;
-use super::sending::{Body, Publisher, Receipt, SendPath, SendRoute, alone};
+use super::sending::{Body, Publisher, Receipt, SendPath, SendRoute, batch_of_one};
 use super::stats::StatsCollector;
 use crate::base::envelope::Content;
 use crate::base::error::CallError;
@@ -46,8 +46,8 @@ use std::time::Duration;
 ///
 /// In a callback or a [task](NodeHandle::spawn), functions that would have to wait return an error instead.
 ///
-/// Asynchronous programs use the twins `.._async`, and wait for [receipts](crate::node::Receipt),
-/// [events](EventStream::into_stream) and changes of documents with `.await`. A blocking function without a twin, such
+/// Asynchronous programs use the `_async` forms, and wait for [receipts](crate::node::Receipt),
+/// [events](EventStream::into_stream) and changes of documents with `.await`. A blocking function without one, such
 /// as those of the ring, needs a thread that may block: for example `tokio::task::spawn_blocking`.
 #[derive(Clone)]
 pub struct Running {
@@ -191,7 +191,7 @@ impl Running {
     /// Events of type `E` from now on; retained ones come first. Does not block. The iterator does: it waits for
     /// the next event. For asynchronous programs, see [`EventStream::into_stream`].
     pub fn events<E: Event>(&self) -> EventStream<E> {
-        EventStream { heard: self.node.handle.subscribe(EventType::of::<E>()), event: PhantomData }
+        EventStream { receiver: self.node.handle.subscribe(EventType::of::<E>()), event: PhantomData }
     }
 
     /// The leader now, as far as this node knows: its name and the epoch of its leadership. `None` while
@@ -226,8 +226,8 @@ impl Running {
         self.leader().is_some_and(|leader| leader.leader == self.incarnation())
     }
 
-    fn submit(&self, to: SendRoute, content: Content<'_>, patience: WaitPolicy) -> Result<Receipt, SendError> {
-        let ticket = self.node.path.submit(to, alone(content, to.is_private())?, patience)?;
+    fn submit(&self, to: SendRoute, content: Content<'_>, policy: WaitPolicy) -> Result<Receipt, SendError> {
+        let ticket = self.node.path.submit(to, batch_of_one(content, to.is_private())?, policy)?;
         Ok(Receipt::new(self.node.path.clone(), ticket))
     }
 
@@ -373,14 +373,14 @@ impl fmt::Debug for Running {
 /// The events of one type. Ends when the node stops. Keeps up to 1,024 events for a slow reader, then drops the
 /// oldest one.
 pub struct EventStream<E> {
-    heard: flume::Receiver<AnyEvent>,
+    receiver: flume::Receiver<AnyEvent>,
     event: PhantomData<fn() -> E>,
 }
 
 impl<E: Event + Clone> EventStream<E> {
     /// The next event, or `None` if there is none within `timeout` or the node has stopped. Blocks until then.
     pub fn next_timeout(&self, timeout: Duration) -> Option<E> {
-        self.heard.recv_timeout(timeout).ok().and_then(|event| event.get::<E>().cloned())
+        self.receiver.recv_timeout(timeout).ok().and_then(|event| event.get::<E>().cloned())
     }
 
     /// The same events as a `futures_core::Stream` for asynchronous programs, with any runtime or none.
@@ -399,7 +399,7 @@ impl<E: Event + Clone> EventStream<E> {
     /// # }
     /// ```
     pub fn into_stream(self) -> AsyncEvents<E> {
-        AsyncEvents { heard: self.heard.into_stream(), event: PhantomData }
+        AsyncEvents { receiver: self.receiver.into_stream(), event: PhantomData }
     }
 }
 
@@ -408,13 +408,13 @@ impl<E: Event + Clone> Iterator for EventStream<E> {
     type Item = E;
 
     fn next(&mut self) -> Option<E> {
-        self.heard.recv().ok().and_then(|event| event.get::<E>().cloned())
+        self.receiver.recv().ok().and_then(|event| event.get::<E>().cloned())
     }
 }
 
 /// The events of one type as a stream: see [`EventStream::into_stream`].
 pub struct AsyncEvents<E> {
-    heard: flume::r#async::RecvStream<'static, AnyEvent>,
+    receiver: flume::r#async::RecvStream<'static, AnyEvent>,
     event: PhantomData<fn() -> E>,
 }
 
@@ -429,7 +429,7 @@ impl<E: Event + Clone> Stream for AsyncEvents<E> {
     type Item = E;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<E>> {
-        Pin::new(&mut self.heard).poll_next(cx).map(|event| event.and_then(|event| event.get::<E>().cloned()))
+        Pin::new(&mut self.receiver).poll_next(cx).map(|event| event.and_then(|event| event.get::<E>().cloned()))
     }
 }
 
@@ -463,6 +463,6 @@ pub(super) struct WebServers {
 /// What a service does before its node leaves the cluster, within a timeout.
 pub(super) type LeaveStep = Box<dyn Fn(&NodeHandle, std::time::Duration) -> Result<(), CallError> + Send + Sync>;
 
-/// The running node, for built-in handlers that are created before the start. Only handlers keep a clone, and they are
-/// dropped when the node stops. So the node does not keep itself alive.
-pub(super) type LaterRunning = Arc<OnceLock<Running>>;
+/// The running node, for built-in handlers that are created before the start. A handler that holds its own node forms a
+/// reference cycle, which ends because the handlers are dropped when the node stops.
+pub(super) type RunningCell = Arc<OnceLock<Running>>;

@@ -39,7 +39,7 @@ pub(super) enum WaitPolicy {
 
 /// Maximum number of stored ranges of failed requests. Receipts up to the end of the last discarded range report
 /// an unknown outcome.
-const FAILED_RUNS_MAX: usize = 256;
+const FAILED_RANGES_MAX: usize = 256;
 
 /// Room beyond a best-effort window that only callbacks may use. A callback cannot wait, and a thread that floods the same
 /// window would leave no room for its replies.
@@ -104,7 +104,7 @@ impl SendWindow {
             }));
         }
         if number <= self.forgotten {
-            let why = format!("the receipt is too old: only the last {FAILED_RUNS_MAX} failures are stored");
+            let why = format!("the receipt is too old: only the last {FAILED_RANGES_MAX} failures are stored");
             return Some(Err(CallError::PeerGone(why)));
         }
         let progress = self.progress?;
@@ -192,7 +192,7 @@ pub(super) struct SendWindows {
     /// report, and the user's threads wait on it. Component code and user code always run outside the lock.
     state: Mutex<WindowState>,
     /// Wakes the senders that wait for space in a window.
-    moved: Condvar,
+    has_room: Condvar,
     bytes_max: u64,
 }
 
@@ -219,7 +219,7 @@ thread_local! {
     /// reports the progress.
     static IN_CALLBACK: Cell<bool> = const { Cell::new(false) };
     /// The condition variable on which this thread waits for a receipt.
-    static OWN: Arc<Condvar> = Arc::default();
+    static OWN_CONDVAR: Arc<Condvar> = Arc::default();
 }
 
 /// Runs `callback` with `IN_CALLBACK` set.
@@ -234,7 +234,7 @@ pub(super) fn as_callback<R>(callback: impl FnOnce() -> R) -> R {
 impl SendWindows {
     pub(super) fn new(bytes_max: u64) -> Self {
         let state = WindowState { phase: WindowPhase::Closed, counted: None, windows: BTreeMap::new(), waits: 0 };
-        SendWindows { state: Mutex::new(state), moved: Condvar::new(), bytes_max }
+        SendWindows { state: Mutex::new(state), has_room: Condvar::new(), bytes_max }
     }
 
     /// Locks the state. Poisoning is ignored: no code under the lock panics between two related changes.
@@ -275,7 +275,7 @@ impl SendWindows {
     /// Wakes the given waiters and all senders that wait for space.
     fn wake(&self, waiting: Vec<WindowWaiter>) {
         waiting.into_iter().for_each(WindowWaiter::wake);
-        self.moved.notify_all();
+        self.has_room.notify_all();
     }
 
     /// Closes the windows permanently after the node has stopped, and wakes all waiters.
@@ -297,7 +297,7 @@ impl SendWindows {
                 Some(last) if last.first == failed.first && last.why == failed.why => *last = failed,
                 _ => window.failed.push_back(failed),
             }
-            if window.failed.len() > FAILED_RUNS_MAX
+            if window.failed.len() > FAILED_RANGES_MAX
                 && let Some(oldest) = window.failed.pop_front()
             {
                 window.forgotten = oldest.last;
@@ -318,7 +318,7 @@ impl SendWindows {
         via: Delivery,
         target: Target,
         batch: &Batch,
-        patience: WaitPolicy,
+        policy: WaitPolicy,
     ) -> Result<WindowReservation, SendError> {
         let bytes = batch.run().len() as u64;
         let key = (via.kind(), target);
@@ -338,7 +338,7 @@ impl SendWindows {
                         counts.requested_bytes += bytes;
                         break incarnation;
                     }
-                    if patience == WaitPolicy::None || IN_CALLBACK.get() {
+                    if policy == WaitPolicy::None || IN_CALLBACK.get() {
                         let in_callback = IN_CALLBACK.get();
                         return Err(SendError::WindowFull { via, outstanding, window, in_callback });
                     }
@@ -349,12 +349,12 @@ impl SendWindows {
                         requested_before = requested_before.min(counts.requested_bytes);
                     }
                 }
-                WindowPhase::Closed if patience == WaitPolicy::None || IN_CALLBACK.get() => {
+                WindowPhase::Closed if policy == WaitPolicy::None || IN_CALLBACK.get() => {
                     return Err(SendError::BetweenIncarnations);
                 }
                 WindowPhase::Closed => {}
             }
-            state = self.moved.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.has_room.wait(state).unwrap_or_else(PoisonError::into_inner);
         };
         Ok(WindowReservation { incarnation, key, bytes, count: u64::from(batch.count()) })
     }
@@ -398,7 +398,7 @@ impl SendWindows {
             if left.is_zero() {
                 return Err(CallError::TimedOut(timeout));
             }
-            let (own, wait) = (OWN.with(Arc::clone), state.next_wait());
+            let (own, wait) = (OWN_CONDVAR.with(Arc::clone), state.next_wait());
             state.insert(ticket, wanted, wait, WindowWaiter::Thread(own.clone()));
             state = own.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
             state.remove(ticket, wanted, wait);
@@ -482,7 +482,7 @@ mod tests {
         let (incarnation, via) = (Incarnation::new(NodeId(1), 1), Delivery::BestEffort.kind());
         let windows = SendWindows::new(1 << 20);
         windows.open(incarnation);
-        let failures = FAILED_RUNS_MAX as u64 + 1;
+        let failures = FAILED_RANGES_MAX as u64 + 1;
         for run in 1..=failures {
             let number = 2 * run; // every second one fails
             let failed = Some(FailedRange { first: number, last: number, why: FailureReason::Ended });

@@ -500,7 +500,7 @@ impl Recipient {
             Recipient::Id(node) => path.route_to((*node).into())?,
             Recipient::Name(name) => path.route_to(name.as_str().into())?,
         };
-        path.submit(route, alone(content, route.is_private())?, WaitPolicy::Forever).map(drop)
+        path.submit(route, batch_of_one(content, route.is_private())?, WaitPolicy::Forever).map(drop)
     }
 }
 
@@ -540,9 +540,9 @@ impl SendPath {
     }
 
     /// Hands a batch to a delivery once its window has room.
-    pub(super) fn submit(&self, to: SendRoute, batch: Batch, patience: WaitPolicy) -> Result<WindowTicket, SendError> {
+    pub(super) fn submit(&self, to: SendRoute, batch: Batch, policy: WaitPolicy) -> Result<WindowTicket, SendError> {
         self.composed(to.via)?;
-        let reserved = self.windows.reserve(to.via, to.target, &batch, patience)?;
+        let reserved = self.windows.reserve(to.via, to.target, &batch, policy)?;
         let numbered = self.handle.request(to.via.kind(), Kind::of(NAME), to.target, batch, |incarnation| {
             self.windows.number(reserved, incarnation)
         });
@@ -618,7 +618,7 @@ impl SendRoute {
 }
 
 /// Creates a batch with a single message.
-pub(super) fn alone(content: Content<'_>, private: bool) -> Result<Batch, SendError> {
+pub(super) fn batch_of_one(content: Content<'_>, private: bool) -> Result<Batch, SendError> {
     let mut builder = BatchBuilder::default();
     append(&mut builder, content, private)?;
     Ok(builder.take().unwrap_or_default()) // never empty: a message was just appended

@@ -10,7 +10,7 @@ use super::compose::ComposedNode;
 use super::credentials;
 use super::error::{StartError, refused};
 use super::part::{Driver, Serve};
-use super::running::{LaterRunning, LeaveStep, Running, StartedNode};
+use super::running::{LeaveStep, Running, RunningCell, StartedNode};
 use super::sending::SendPath;
 use crate::base::error::Effect;
 use crate::base::id::{Incarnation, Kind};
@@ -45,18 +45,19 @@ impl Node {
     /// # Errors
     /// As [`Node::start`].
     pub fn bind(&mut self) -> Result<BoundNode, StartError> {
-        self.take().bound()
+        self.take().into_bound()
     }
 
-    fn bound(mut self) -> Result<BoundNode, StartError> {
+    fn into_bound(mut self) -> Result<BoundNode, StartError> {
         let CheckedSettings { composed, listen, advertise, security } = self.checked(DirectoryAccess::Write)?;
         let servers = self.parts.iter().filter_map(|part| part.bind(&self).transpose()).collect::<Result<_, _>>();
         let servers = servers.map_err(|faults| WiringReport { node: self.name.clone(), faults })?;
+        // Only now, so that a start that fails a check or finds a web port in use leaves no new secret behind.
         self.store_credentials().map_err(|why| refused(&self.name, why))?;
-        let reached_at = self.reached_at.clone();
+        let client_address = self.client_address.clone();
         if let Some(advertised) = &self.advertise {
             // Without an advertised address, `start` sets the listening address once the port is known.
-            let _ = reached_at.set(advertised.clone());
+            let _ = client_address.set(advertised.clone());
         }
         let (id, has_own_token) = (self.own_id(), self.own_token().is_some());
         let joiner = self.is_joiner();
@@ -101,10 +102,10 @@ impl Node {
             prepared,
             composed,
             binding: self.binding,
-            later: self.later,
+            running: self.running,
             before_leave: self.before_leave,
             name: self.name,
-            reached_at,
+            client_address,
             servers,
             has_own_token,
         })
@@ -129,22 +130,22 @@ impl Node {
     }
 
     fn checked(&mut self, access: DirectoryAccess) -> Result<CheckedSettings, StartError> {
-        self.joined_before()?;
+        self.add_remembered_members()?;
         let mut of_host = self.find_credentials();
         let closures = match access {
             DirectoryAccess::ReadOnly => self.no_closures(),
             DirectoryAccess::Write => self.take_closures(),
         };
         let composed = self.compose(closures, Driver::Threads);
-        let machine = self.machine(access);
+        let network = self.network_settings(access);
         of_host.extend(self.parts.iter().flat_map(|part| part.check_host(self)));
-        match (composed, machine) {
+        match (composed, network) {
             (Ok(composed), Ok((listen, advertise, security))) if of_host.is_empty() => {
                 Ok(CheckedSettings { composed, listen, advertise, security })
             }
-            (composed, machine) => {
+            (composed, network) => {
                 let composed = composed.err().map(|report| report.faults);
-                let faults = [composed, machine.err(), Some(of_host)].into_iter().flatten().flatten().collect();
+                let faults = [composed, network.err(), Some(of_host)].into_iter().flatten().flatten().collect();
                 Err(WiringReport { node: self.name.clone(), faults }.into())
             }
         }
@@ -152,7 +153,7 @@ impl Node {
 
     /// Adds the members that the directory of a joining node remembers: after the first start it needs no seed node.
     /// At the first join, a part may refuse the data in the directory.
-    fn joined_before(&mut self) -> Result<(), StartError> {
+    fn add_remembered_members(&mut self) -> Result<(), StartError> {
         let may_join = self.has_log() && self.peers.is_empty() && !self.parts.log.founds_group();
         let Some(dir) = self.dir.as_ref().filter(|_| may_join) else {
             return Ok(());
@@ -171,7 +172,7 @@ impl Node {
         };
         if !self.joins.is_empty()
             && kept.is_empty()
-            // A node that has met members has only lost their list.
+            // A node with addresses from an earlier run has joined before, and has only lost its list of members.
             && transport::last_addresses(dir).is_empty()
             && let Some(why) = self.parts.iter().find_map(|part| part.objection_to_joining(dir))
         {
@@ -186,11 +187,14 @@ impl Node {
     }
 
     /// Resolves the addresses and reads the key files.
-    fn machine(&self, access: DirectoryAccess) -> Result<(SocketAddr, Option<SocketAddr>, Security), WiringFaults> {
+    fn network_settings(
+        &self,
+        access: DirectoryAccess,
+    ) -> Result<(SocketAddr, Option<SocketAddr>, Security), WiringFaults> {
         let listen = address("listen", &self.listen_text());
         let advertise = self.advertise.as_ref().map(|text| address("advertise", text)).transpose();
         match (listen, advertise, self.security(access)) {
-            (Ok(listen), Ok(_), Ok(Security::LoopbackOnly)) if !listen.ip().is_loopback() => Err(bad(
+            (Ok(listen), Ok(_), Ok(Security::LoopbackOnly)) if !listen.ip().is_loopback() => Err(bad_value(
                 format!(".listen(\"{listen}\")"),
                 "others can reach this address, and there is no secret",
                 ".secret_file(\"cluster.secret\") (`nodewright keygen` makes one), or .insecure()",
@@ -207,15 +211,16 @@ impl Node {
             None if self.insecure => return Ok(Security::Insecure),
             None => return Ok(Security::LoopbackOnly),
             Some(Secret::Given(secret) | Secret::Temporary(secret) | Secret::New(secret, _)) => Ok(secret.clone()),
-            Some(Secret::File(path)) => ClusterSecret::load(path)
-                .map_err(|error| bad(format!(".secret_file({path:?})"), error, "`nodewright keygen` makes a secret")),
+            Some(Secret::File(path)) => ClusterSecret::load(path).map_err(|error| {
+                bad_value(format!(".secret_file({path:?})"), error, "`nodewright keygen` makes a secret")
+            }),
         };
         let keys = self.keys(access);
         match (secret, keys) {
             (Ok(secret), Ok(keys)) => {
                 let own = self.pinned_keys.iter().find(|(name, key)| *name == self.name && *key != keys.public());
                 if let Some((name, pinned)) = own {
-                    return Err(bad(
+                    return Err(bad_value(
                         format!(".pin_key({name:?}, \"{pinned}\")"),
                         format!("this node's own key is {}", keys.public()),
                         ".key_file(\"node.key\") with the matching private key, or pin this node's current key",
@@ -233,14 +238,14 @@ impl Node {
     /// Returns the key of the key file, else the one in the directory, else a new one.
     fn keys(&self, access: DirectoryAccess) -> Result<KeyPair, WiringFaults> {
         if let Some(path) = &self.key_file {
-            let no_key = |error| bad(format!(".key_file({path:?})"), error, "`nodewright keygen` makes a key");
+            let no_key = |error| bad_value(format!(".key_file({path:?})"), error, "`nodewright keygen` makes a key");
             return KeyPair::load(path).map_err(no_key);
         }
         let made = match (&self.dir, &self.secret) {
-            (Some(dir), Some(Secret::File(_) | Secret::Given(_) | Secret::New(..))) => kept_key(dir, access),
+            (Some(dir), Some(Secret::File(_) | Secret::Given(_) | Secret::New(..))) => stored_key(dir, access),
             _ => KeyPair::generate().map_err(|error| error.to_string()),
         };
-        made.map_err(|error| bad(".secret(..)".into(), error, ".key_file(\"node.key\")"))
+        made.map_err(|error| bad_value(".secret(..)".into(), error, ".key_file(\"node.key\")"))
     }
 }
 
@@ -250,11 +255,11 @@ pub struct BoundNode {
     prepared: runtime::BoundRuntime,
     composed: ComposedNode,
     binding: super::handle::HandleBinding,
-    later: LaterRunning,
+    running: RunningCell,
     before_leave: Vec<LeaveStep>,
     name: String,
     /// Where clients reach the node's services, to be filled in.
-    reached_at: std::sync::Arc<std::sync::OnceLock<String>>,
+    client_address: std::sync::Arc<std::sync::OnceLock<String>>,
     /// The servers of the parts, with their own ports.
     servers: Vec<Serve>,
     has_own_token: bool,
@@ -295,7 +300,7 @@ impl BoundNode {
                  start: remove the setting from the profile in Cargo.toml"
             );
         }
-        let _ = self.reached_at.set(self.local_addr().to_string()); // unless it was advertised
+        let _ = self.client_address.set(self.local_addr().to_string()); // unless it was advertised
         let ComposedNode { plan, shared, stats, clocks, .. } = self.composed;
         let handle = self.prepared.start_with(|caller| self.binding.to_threads(caller));
         let handle = handle.map_err(|why| refused(&self.name, why))?;
@@ -316,7 +321,7 @@ impl BoundNode {
             #[cfg(feature = "pages")]
             serving: std::sync::Mutex::default(),
         });
-        let _ = self.later.set(Running { node: node.clone() }); // only once, because starting consumes the node
+        let _ = self.running.set(Running { node: node.clone() }); // only once, because starting consumes the node
         node.shared.sender.started(node.path.clone());
         start_watchdog(&node.handle, &node.shared, &node.name).map_err(|why| refused(&node.name, why))?;
         if let Err(why) = self.servers.into_iter().try_for_each(|serve| serve(&Running { node: node.clone() })) {
@@ -437,11 +442,11 @@ struct CheckedSettings {
 
 fn address(call: &str, text: &str) -> Result<SocketAddr, WiringFaults> {
     let fix = format!(".{call}(\"127.0.0.1:8888\")");
-    let mut addresses = text.to_socket_addrs().map_err(|why| bad(format!(".{call}(\"{text}\")"), why, &fix))?;
-    addresses.next().ok_or_else(|| bad(format!(".{call}(\"{text}\")"), "the host has no address", fix))
+    let mut addresses = text.to_socket_addrs().map_err(|why| bad_value(format!(".{call}(\"{text}\")"), why, &fix))?;
+    addresses.next().ok_or_else(|| bad_value(format!(".{call}(\"{text}\")"), "the host has no address", fix))
 }
 
-fn kept_key(dir: &Path, access: DirectoryAccess) -> Result<KeyPair, String> {
+fn stored_key(dir: &Path, access: DirectoryAccess) -> Result<KeyPair, String> {
     let path = dir.join("node.key");
     if path.exists() {
         let remedy = "Restore it from a backup, or delete it: the node then makes a new key, which pins must name";
@@ -455,6 +460,6 @@ fn kept_key(dir: &Path, access: DirectoryAccess) -> Result<KeyPair, String> {
     Ok(keys)
 }
 
-fn bad(call: String, problem: impl ToString, fix: impl Into<String>) -> WiringFaults {
+fn bad_value(call: String, problem: impl ToString, fix: impl Into<String>) -> WiringFaults {
     vec![WiringFault::BadValue { call, problem: problem.to_string(), fix: fix.into() }]
 }

@@ -57,12 +57,12 @@ impl StatsCollector {
         let _ = self.handle.set(handle);
     }
 
-    /// Returns the place of the handle.
+    /// Returns the cell that holds the runtime's handle from the start on.
     pub(super) fn runtime(&self) -> Arc<OnceLock<Handle>> {
         self.handle.clone()
     }
 
-    /// Returns the place of the certificate, which stays empty without TLS.
+    /// Returns the cell of the certificate, which stays empty without TLS.
     pub(super) fn certificate(&self) -> Arc<OnceLock<ServerCertificate>> {
         self.certificate.clone()
     }
@@ -74,11 +74,13 @@ impl StatsCollector {
         };
         let mut stats = if scope == StatsScope::All { self.all(handle) } else { self.own(handle) };
         if scope == StatsScope::Health {
-            // The reason must still reach the caller. Other callers share this answer, so the wait has a limit.
+            // The check ends before the caller's timeout, so that its result still arrives. Later callers share this job,
+            // so one caller's long timeout must not hold them up.
             let timeout = (timeout * 2 / 3).min(PEER_TIMEOUT);
             let refusal = self.certificate.get().and_then(ServerCertificate::refusal);
-            stats["obstacle"] =
-                refusal.or_else(|| super::overview::health::obstacle(handle, &self.shared.parts, timeout)).into();
+            stats["obstacle"] = refusal
+                .or_else(|| super::overview::health::readiness_problem(handle, &self.shared.parts, timeout))
+                .into();
         }
         HandlerReply::Done(Bytes::from(stats.to_string()))
     }

@@ -9,23 +9,23 @@ use tokio::task::JoinHandle;
 pub(super) struct TokioRuntime {
     handle: Handle,
     /// A task that ends only with the runtime. A handle does not tell whether its runtime still exists.
-    witness: JoinHandle<()>,
+    sentinel: JoinHandle<()>,
     ran_at_start: bool,
 }
 
 impl TokioRuntime {
     pub(super) fn new(handle: Handle) -> Self {
-        let witness: JoinHandle<()> = handle.spawn(std::future::pending());
-        TokioRuntime { ran_at_start: !witness.is_finished(), witness, handle }
+        let sentinel: JoinHandle<()> = handle.spawn(std::future::pending());
+        TokioRuntime { ran_at_start: !sentinel.is_finished(), sentinel, handle }
     }
 
     pub(super) fn is_lost(&self) -> bool {
-        self.ran_at_start && self.witness.is_finished()
+        self.ran_at_start && self.sentinel.is_finished()
     }
 
     /// Returns `None` once the runtime has shut down.
     pub(super) fn handle(&self) -> Option<&Handle> {
-        (!self.witness.is_finished()).then_some(&self.handle)
+        (!self.sentinel.is_finished()).then_some(&self.handle)
     }
 
     /// Returns a task that polls and drops `task` in the context of the runtime.
@@ -36,7 +36,7 @@ impl TokioRuntime {
 
 impl Drop for TokioRuntime {
     fn drop(&mut self) {
-        self.witness.abort();
+        self.sentinel.abort();
     }
 }
 
@@ -55,7 +55,7 @@ impl Future for InRuntime {
     }
 }
 
-/// Connections of a pool spawn a task when they are dropped.
+/// Drops the task inside the runtime, because destructors may use it: a pooled connection spawns a task there.
 impl Drop for InRuntime {
     fn drop(&mut self) {
         let _entered = self.handle.enter();

@@ -234,7 +234,8 @@ impl Running {
         drop(servers);
     }
 
-    /// Container engines check no `certificate`, so the probe must say that clients refuse it.
+    /// Returns what answers `/livez` and `/readyz`. The probes of container engines do not verify certificates, so the
+    /// node reports itself as not ready if clients would refuse `certificate`.
     pub(crate) fn probes(&self, certificate: Option<ServerCertificate>) -> Arc<Probes> {
         let node = self.clone();
         let is_trusted = move || certificate.as_ref().and_then(ServerCertificate::refusal).is_none();
@@ -243,7 +244,7 @@ impl Running {
         })
     }
 
-    /// Returns `None` if the node has no log.
+    /// Returns the checker of access keys, or `None` if the node has no log to store them.
     pub(crate) fn key_checker(&self) -> Option<Arc<KeyChecker>> {
         #[cfg(feature = "replicated_log")]
         return health::has_log(self.handle()).then(|| KeyChecker::new(self.clone()));
@@ -265,7 +266,7 @@ impl Running {
         }
         #[cfg(feature = "replicated_log")]
         figures.extend(
-            self.call(crate::protocol::replicated_log::ReadFigures, READY_TIMEOUT).into_iter().flat_map(of_log),
+            self.call(crate::protocol::replicated_log::ReadFigures, READY_TIMEOUT).into_iter().flat_map(log_metrics),
         );
         let of_parts = self.node.shared.parts.iter().flat_map(|part| part.metrics(self, READY_TIMEOUT));
         figures.extend(of_parts.map(|(name, help, value)| OwnFigure { name, help, peer: None, value: value as f64 }));
@@ -460,7 +461,7 @@ impl BoundWebServers {
 }
 
 #[cfg(feature = "replicated_log")]
-fn of_log(log: crate::protocol::replicated_log::LogFigures) -> impl Iterator<Item = OwnFigure> {
+fn log_metrics(log: crate::protocol::replicated_log::LogFigures) -> impl Iterator<Item = OwnFigure> {
     let counts = [
         ("log_leader_changes_total", "New leaders that this node has seen.", log.leader_changes),
         ("log_snapshots_written_total", "Snapshots written to the disk.", log.snapshots_written),

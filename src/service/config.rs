@@ -81,7 +81,7 @@ const WITH_TOKEN: [&str; 3] = ["http", "ring", "stego_service"];
 /// Configuration values by key, each with the file or environment variable that set it.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
-    values: BTreeMap<KeyName, Given>,
+    values: BTreeMap<KeyName, SourcedValue>,
     /// Tables that a file contains, or that a command needs.
     tables: BTreeSet<&'static str>,
     /// The command's flag for each key that has one.
@@ -146,7 +146,7 @@ impl Config {
     #[must_use]
     pub fn with_variables(mut self, variables: impl IntoIterator<Item = (String, String)>, others: &[&str]) -> Self {
         let known = known();
-        for (variable, name, text) in ours(variables, others) {
+        for (variable, name, text) in own_variables(variables, others) {
             self.put(&known, &name, |key| (key.variable)(&text), Origin::Variable, &variable);
         }
         self
@@ -171,7 +171,7 @@ impl Config {
                         Err(why) => self.problems.push(format!("{place}: {name}: {why}")),
                     }
                 }
-                self.values.insert(key.id(), Given { value, origin, place: place.into(), key: key.id() });
+                self.values.insert(key.id(), SourcedValue { value, origin, place: place.into(), key: key.id() });
             }
             None if name.ends_with("token_on_loopback") => {
                 self.problems.push(format!("{place}: delete '{name}': a token now holds for every client"));
@@ -195,7 +195,7 @@ impl Config {
     /// All keys that are unknown or whose value is not accepted. [`Node::plan`] and [`Node::start`] report mistakes in the
     /// composition.
     pub fn node(mut self) -> Result<Node, ConfigError> {
-        self.spread();
+        self.expand_shared_keys();
         let mut problems = std::mem::take(&mut self.problems);
         let value = |name| self.values.get(&("", name)).map(|given| &given.value);
         let name = value("name").and_then(Value::as_str).unwrap_or_default();
@@ -230,7 +230,7 @@ impl Config {
 
     /// Copies the values of `dir`, `token_file` and `heartbeat` to the keys that they stand for. Such a key keeps a
     /// value of its own unless that value has a weaker origin.
-    fn spread(&mut self) {
+    fn expand_shared_keys(&mut self) {
         let dir_keys = self.dir_keys();
         if let Some(dir) = self.values.get(&("", "dir")).cloned() {
             dir_keys.iter().for_each(|key| self.offer(*key, &dir));
@@ -258,12 +258,13 @@ impl Config {
             // A wrong value of either key is reported once, under its own key.
             if let (Some(detector), Some(_)) = (value.as_table_mut(), Duration::read(&heartbeat.value)) {
                 detector.insert("period".into(), heartbeat.value.clone());
-                self.values.insert(key, Given { value, ..heartbeat });
+                self.values.insert(key, SourcedValue { value, ..heartbeat });
             }
         }
     }
 
-    fn offer(&mut self, key: KeyName, given: &Given) {
+    /// Sets `key`, unless it has a value from an origin that is at least as strong.
+    fn offer(&mut self, key: KeyName, given: &SourcedValue) {
         if self.values.get(&key).is_none_or(|own| own.origin < given.origin) {
             self.values.insert(key, given.clone());
         }
@@ -278,7 +279,7 @@ impl Config {
         problems: &mut Vec<String>,
     ) {
         for key in keys {
-            let Some(Given { value, place, .. }) = self.values.get(&(table, key.name)) else { continue };
+            let Some(SourcedValue { value, place, .. }) = self.values.get(&(table, key.name)) else { continue };
             if !(key.set)(section, value) {
                 let path = path((table, key.name));
                 problems.push(format!("{place}: {path} = {value} is not accepted: {}", (key.accepts)()));
@@ -296,7 +297,7 @@ impl Config {
         }
         // Files that were made from an earlier example contain defaults of parts that the node does not have.
         for key in S::KEYS.iter().filter(|key| (key.write)(&section) != (key.write)(&default)) {
-            if let Some(Given { place, origin, .. }) = self.values.get(&(S::NAME, key.name)) {
+            if let Some(SourcedValue { place, origin, .. }) = self.values.get(&(S::NAME, key.name)) {
                 let problem = match (origin, self.flags.get(&(S::NAME, first))) {
                     (Origin::Flag, Some(flag)) => format!("{place} has no effect without {flag}"),
                     _ => format!("{place}: {0}.{1} has no effect without {0}.{first}", S::NAME, key.name),
@@ -313,7 +314,7 @@ impl Config {
 impl Config {
     /// Returns the names of the environment variables that [`Config::with_environment`] would read.
     pub(crate) fn variables(others: &[&str]) -> Vec<String> {
-        ours(environment(), others).into_iter().map(|(variable, ..)| variable).collect()
+        own_variables(environment(), others).into_iter().map(|(variable, ..)| variable).collect()
     }
 
     /// Declares that `flag` sets `key`, and stores the flag's value, which has the syntax of an environment variable.
@@ -370,7 +371,7 @@ impl Config {
     /// Returns this configuration as the parts get it: with the values of `dir`, `token_file` and `heartbeat` in the
     /// keys that they stand for.
     pub(crate) fn resolved(mut self) -> Self {
-        self.spread();
+        self.expand_shared_keys();
         self
     }
 
@@ -395,7 +396,10 @@ fn environment() -> impl Iterator<Item = (String, String)> {
 }
 
 /// Selects the variables that configure a node. Returns each with the name of its key, sorted.
-fn ours(variables: impl IntoIterator<Item = (String, String)>, others: &[&str]) -> Vec<(String, String, String)> {
+fn own_variables(
+    variables: impl IntoIterator<Item = (String, String)>,
+    others: &[&str],
+) -> Vec<(String, String, String)> {
     let select = |(variable, text): (String, String)| {
         let name =
             variable.strip_prefix(PREFIX).filter(|name| !others.contains(name) && !PEER_VARIABLES.contains(name));
@@ -491,9 +495,9 @@ enum Origin {
     Flag,
 }
 
-/// A value of a configuration.
+/// A value of a configuration, with the place where a person wrote it.
 #[derive(Clone, Debug)]
-struct Given {
+struct SourcedValue {
     value: Value,
     origin: Origin,
     /// The file, the variable or the flag.
@@ -533,6 +537,7 @@ fn path((table, name): KeyName) -> String {
     if table.is_empty() { name.into() } else { format!("{table}.{name}") }
 }
 
+/// Returns all keys that exist in this build.
 fn known() -> Vec<KnownKey> {
     struct Known(Vec<KnownKey>);
     impl Tables for Known {
@@ -566,7 +571,7 @@ mod tests {
     #[cfg(feature = "ring")]
     fn ring_of(mut config: Config) -> crate::service::ring::api::Ring {
         config.clone().node().expect("can be read");
-        config.spread();
+        config.expand_shared_keys();
         config.section(&mut Vec::new()).expect("a ring")
     }
 

@@ -83,16 +83,16 @@ impl Node {
         let election = election.into();
         let call = format!(".has_election(RankBy::{:?})", election.by);
         if self.election.as_ref().is_some_and(|(other, _)| other.by != election.by) {
-            self.bad(&call, "the leader is elected by id or by load, not by both", "keep one of the two calls");
+            self.add_fault(&call, "the leader is elected by id or by load, not by both", "keep one of the two calls");
         }
         if election.by == RankBy::Load && cfg!(not(feature = "load")) {
-            self.bad(&call, "this program was built without measuring load", "build it with the feature `load`");
+            self.add_fault(&call, "this program was built without measuring load", "build it with the feature `load`");
         }
         self.election = Some((election, call));
         self
     }
 
-    pub(in crate::node) fn election_part(&self, leader: &LeaderView) -> Option<RequestedComponent> {
+    pub(in crate::node) fn election_component(&self, leader: &LeaderView) -> Option<RequestedComponent> {
         let (_, call) = self.election.as_ref()?;
         let (config, leader) = (self.election_config(), leader.clone());
         Some(RequestedComponent::new(Factory::new(move || Election::new(config).shown_in(leader.clone())), call))

@@ -12,7 +12,7 @@ use super::handle::{HandleBinding, NodeHandle};
 use super::message::{Message, MessageType, TypedMessage};
 use super::message_body::MessageBody;
 use super::request_handlers::{CONCURRENCY_MAX, Handlers, Responder, Schedule, TypedRequest};
-use super::running::{LaterRunning, LeaveStep};
+use super::running::{LeaveStep, RunningCell};
 use super::sending::NodeSender;
 use crate::base::event::Event;
 use crate::base::id::NodeId;
@@ -78,28 +78,29 @@ pub struct Node {
     pub(super) dir: Option<PathBuf>,
     pub(super) dir_unchanged: bool,
     pub(super) trace: Option<PathBuf>,
+    /// Here and below, each text is the builder call, as plans and errors quote it.
     pub(super) detectors: Vec<(failure_detector::Config, String)>,
     pub(super) assume_synchrony: bool,
     pub(super) deliveries: Vec<(Delivery, String)>,
     /// The builder call that requested total order.
-    pub(super) total: Option<String>,
-    /// The services, each with its settings.
+    pub(super) total_order_call: Option<String>,
     pub(super) parts: Parts,
     pub(super) election: Option<(LeaderElection, String)>,
     /// The calls of [`Node::needs_full_mesh`].
     pub(super) full_mesh_calls: Vec<&'static str>,
     pub(super) lamport_clock: bool,
     pub(super) vector_clock: bool,
-    pub(super) own: Vec<RequestedComponent>,
+    pub(super) user_components: Vec<RequestedComponent>,
     pub(super) callbacks: Callbacks,
     pub(super) sender: NodeSender,
-    pub(super) later: LaterRunning,
+    /// Filled at the start, for the handlers of built-in services.
+    pub(super) running: RunningCell,
     pub(super) binding: HandleBinding,
     pub(super) handlers: Handlers,
     pub(super) before_leave: Vec<LeaveStep>,
     pub(super) limits: Limits,
     /// Where clients reach the node's services, as soon as its port is known.
-    pub(super) reached_at: Arc<OnceLock<String>>,
+    pub(super) client_address: Arc<OnceLock<String>>,
     /// Number of nodes in `start_together`. The plan is made before their addresses are known.
     pub(super) started_together: usize,
     pub(super) faults: Vec<WiringFault>,
@@ -136,27 +137,27 @@ impl Node {
             detectors: Vec::new(),
             assume_synchrony: false,
             deliveries: Vec::new(),
-            total: None,
+            total_order_call: None,
             parts: Parts::default(),
             election: None,
             full_mesh_calls: Vec::new(),
             lamport_clock: false,
             vector_clock: false,
-            own: Vec::new(),
+            user_components: Vec::new(),
             callbacks: Callbacks::default(),
             sender: NodeSender::default(),
-            later: LaterRunning::default(),
+            running: RunningCell::default(),
             binding: HandleBinding::default(),
             handlers: Handlers::default(),
             before_leave: Vec::new(),
             limits: Limits::default(),
-            reached_at: Arc::default(),
+            client_address: Arc::default(),
             started_together: 0,
             faults: Vec::new(),
             name,
         };
         if let Some(problem) = name_fault(&node.name) {
-            node.bad(format!("Node::new({:?}, ..)", node.name), problem, "Node::new(\"alpha\", 8888, 5)");
+            node.add_fault(format!("Node::new({:?}, ..)", node.name), problem, "Node::new(\"alpha\", 8888, 5)");
         }
         node.add_default_parts();
         node
@@ -168,12 +169,12 @@ impl Node {
     pub fn take(&mut self) -> Node {
         let mut spent = Node::new(self.name.clone(), self.port, self.most_peers);
         let problem = "this node was started before, or moved by `take`";
-        spent.bad(".start()", problem, "create a new one by Node::new for each start");
+        spent.add_fault(".start()", problem, "create a new one by Node::new for each start");
         std::mem::replace(self, spent)
     }
 
     /// Records an invalid value, to be reported when the node is planned or started.
-    pub(super) fn bad(&mut self, call: impl Into<String>, problem: impl Display, fix: impl Into<String>) {
+    pub(super) fn add_fault(&mut self, call: impl Into<String>, problem: impl Display, fix: impl Into<String>) {
         let (call, problem, fix) = (call.into(), problem.to_string(), fix.into());
         self.faults.push(WiringFault::BadValue { call, problem, fix });
     }
@@ -181,7 +182,7 @@ impl Node {
     /// Rejects a setting of your own service. [`Node::plan`] and [`Node::start`] then fail, and report it among all other
     /// mistakes. `call` is the wrong call, and `fix` an example of a right one.
     pub fn reject(&mut self, call: impl Into<String>, problem: impl Display, fix: impl Into<String>) -> &mut Self {
-        self.bad(call, problem, fix);
+        self.add_fault(call, problem, fix);
         self
     }
 
@@ -199,7 +200,7 @@ impl Node {
     /// the same id reject each other.
     pub fn id(&mut self, id: NodeId) -> &mut Self {
         if id.is_client() {
-            self.bad(format!(".id({id})"), "this is a client's id", "an id below 2^63");
+            self.add_fault(format!(".id({id})"), "this is a client's id", "an id below 2^63");
         }
         self.id = Some(id);
         self
@@ -292,7 +293,7 @@ impl Node {
         let read = key.parse::<PublicKey>().map_err(|error| error.to_string());
         let call = format!(".pin_key({name:?}, {key:?})");
         for problem in fault.iter().chain(read.as_ref().err()) {
-            self.bad(&call, problem, ".pin_key(\"beta\", \"nwp1-...\"), once for each name");
+            self.add_fault(&call, problem, ".pin_key(\"beta\", \"nwp1-...\"), once for each name");
         }
         if let (None, Ok(key)) = (fault, read) {
             self.pinned_keys.push((name, key));
@@ -364,7 +365,7 @@ impl Node {
         match text.parse() {
             Ok(value) => Some(value),
             Err(why) => {
-                self.bad(format!(".{call}([\"{text}\"])"), why, format!(".{call}([\"{shape}\"])"));
+                self.add_fault(format!(".{call}([\"{text}\"])"), why, format!(".{call}([\"{shape}\"])"));
                 None
             }
         }
@@ -402,7 +403,7 @@ impl Node {
 
     fn detector(&mut self, config: failure_detector::Config, call: String) -> &mut Self {
         if let Some(problem) = config.fault() {
-            self.bad(&call, problem, ".has_failure_detector(Duration::from_secs(5), Duration::from_millis(500))");
+            self.add_fault(&call, problem, ".has_failure_detector(Duration::from_secs(5), Duration::from_millis(500))");
         }
         self.detectors.push((config, call));
         self
@@ -486,7 +487,7 @@ impl Node {
     /// Adds a delivery. A second call for the same delivery has no effect.
     fn delivery(&mut self, delivery: Delivery, call: impl Into<String>) -> &mut Self {
         if delivery == Delivery::Total {
-            self.total = Some(call.into()); // the replicated log provides total order
+            self.total_order_call = Some(call.into()); // the replicated log provides total order
         } else if !self.asked_deliveries().contains(&delivery) {
             self.deliveries.push((delivery, call.into()));
         }
@@ -586,7 +587,7 @@ impl Node {
     pub fn has_component<C: NetComponent>(&mut self, make: impl Fn() -> C + Send + Sync + 'static) -> &mut Self {
         let factory = Factory::new(make);
         let call = format!(".has_component(|| {})", factory.manifest().name);
-        self.own.push(RequestedComponent::new(factory, call));
+        self.user_components.push(RequestedComponent::new(factory, call));
         self
     }
 
@@ -621,13 +622,13 @@ impl Node {
     /// assert!(observer.unwrap_err().to_string().contains(".has_presence()"));
     /// ```
     pub fn as_call(&mut self, call: &'static str, add: impl FnOnce(&mut Self)) -> &mut Self {
-        let components = self.own.len();
+        let components = self.user_components.len();
         #[cfg(feature = "replicated_log")]
         let outer = self.parts.machines.set_call(Some(call));
         add(self);
         #[cfg(feature = "replicated_log")]
         self.parts.machines.set_call(outer);
-        self.own[components..].iter_mut().for_each(|component| component.call = call.into());
+        self.user_components[components..].iter_mut().for_each(|component| component.call = call.into());
         self
     }
 
@@ -760,7 +761,7 @@ impl Node {
         let allowed = limit.clamp(1, CONCURRENCY_MAX);
         if allowed != limit {
             let problem = format!("the limit must be 1 to {CONCURRENCY_MAX}");
-            self.bad(format!(".{call}({limit}, ..)"), problem, format!(".{call}({allowed}, ..)"));
+            self.add_fault(format!(".{call}({limit}, ..)"), problem, format!(".{call}({allowed}, ..)"));
         }
         allowed
     }
@@ -796,7 +797,11 @@ impl Node {
 
     fn one_handler(&mut self, added: Result<(), Arc<str>>, call: &str) -> &mut Self {
         if let Err(name) = added {
-            self.bad(format!(".{call}(..)"), format!("'{name}' has a handler already"), "keep one of the two calls");
+            self.add_fault(
+                format!(".{call}(..)"),
+                format!("'{name}' has a handler already"),
+                "keep one of the two calls",
+            );
         }
         self
     }
@@ -816,7 +821,11 @@ impl Node {
     pub fn shows_states(&mut self, name: &str, access: PageAccess, source: impl StateSource) -> &mut Self {
         #[cfg(feature = "pages")]
         if !self.parts.web.states.add(name, access, std::sync::Arc::new(source)) {
-            self.bad(format!(".shows_states({name:?}, ..)"), "this name is shown already", "keep one of the two calls");
+            self.add_fault(
+                format!(".shows_states({name:?}, ..)"),
+                "this name is shown already",
+                "keep one of the two calls",
+            );
         }
         self
     }
@@ -926,8 +935,8 @@ pub(crate) enum Guard {
     WithCredentials,
     /// Always. This is the rule for the servers of the command, which also make a missing token.
     Always,
-    /// Only if it has a token. This is the rule for the commands and files of OuroborosFS and CloudP2P, whose own clients
-    /// cannot send one.
+    /// Only if it has a token. This is the rule for the commands that replace the earlier programs OuroborosFS and CloudP2P,
+    /// whose clients cannot send a token.
     WithToken,
 }
 

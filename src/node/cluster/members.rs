@@ -173,7 +173,7 @@ impl Running {
     /// As [`Running::remove_member`]. The node keeps running then. Once it has handed its actors over, it hosts none
     /// until its next start. If all nodes leave together, the last one gets an error, and keeps the data.
     pub fn leave(&self, timeout: Duration) -> Result<(), CallError> {
-        // The removal may come from an earlier attempt, or from an operator. Each step fails after it.
+        // An earlier attempt or an operator may have removed this node already. Each step then fails, but the goal is met.
         self.hand_over_and_remove(timeout).or_else(|error| if self.is_removed() { Ok(()) } else { Err(error) })?;
         self.stop();
         Ok(())
@@ -185,7 +185,7 @@ impl Running {
         let has_log = self.requires(crate::protocol::replicated_log::NAME).is_ok();
         let is_member = has_log && !self.is_removed();
         if is_member && !self.node.before_leave.is_empty() {
-            // A node that may not leave must keep its work.
+            // Checked before the steps: if the removal will be refused, the node must not have handed over its work.
             let members = self.latest_members(timeout)?;
             let own = members.iter().find(|member| member.id == me);
             own.map_or(Ok(()), |own| check_majority(&members, own)).map_err(CallError::Refused)?;
@@ -248,8 +248,8 @@ impl Running {
         let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(Removal::Done) };
         check_majority(&members, member).map_err(CallError::Refused)?;
         let until = Instant::now() + timeout.min(CENTURY);
-        // An old cluster takes no writes until its dead members are removed, so the ring cannot take its step first.
-        // The ring then forgets the node by itself, as it does each node that has left the log.
+        // Usually the ring releases the node first, which needs a write. But a cluster below level 3 takes no writes until
+        // its dead members are removed. The log then goes first, and the ring later forgets the node by itself.
         let ring_must_wait = member.has_log && self.level_status()?.writes_wait.is_some();
         let moved = match (skips_files, ring_must_wait) {
             (true, true) => Ok(None),
@@ -266,7 +266,7 @@ impl Running {
             return Ok(Removal::Waiting(why));
         }
         let step = until.saturating_duration_since(Instant::now()).min(REMOVAL_STEP);
-        // The copies may have taken minutes.
+        // Copying the files may have taken minutes, so the caller may have given up meanwhile.
         match is_wanted().then(|| self.log_remove(id, step)) {
             Some(Ok(())) => Ok(Removal::Done),
             None | Some(Err(CallError::TimedOut(_))) => {

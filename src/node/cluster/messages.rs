@@ -30,7 +30,7 @@ pub enum ClusterRequest {
     Admit(NodeId),
     /// Copies the replicated state: [`OpenImage`].
     OpenImage,
-    /// The next bytes of the image with this number. The answer is empty behind the last bytes.
+    /// The next bytes of the image with this number. The answer is empty after the last bytes.
     ReadImage(u64),
     /// A [`FileAnswer`].
     Files(FileRequest),
@@ -44,7 +44,7 @@ pub enum ClusterRequest {
     Keys,
     /// Adds or removes an access key. The answer is empty.
     ChangeKey(KeyChange),
-    /// Whether a node has the log, and a vote unless all votes are taken. That node itself answers.
+    /// Whether a node has caught up with the log, and is a voter unless the cluster has enough voters. That node itself answers.
     IsSeated(NodeId),
     /// The [`OwnCopies`] of a node. That node itself answers, from what the others have told it within this time.
     HasCopies(NodeId, Duration),

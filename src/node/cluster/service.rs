@@ -8,7 +8,7 @@ use crate::base::access_key::{AccessKey, KeyRing};
 use crate::base::error::{CallError, Effect};
 use crate::base::id::NodeId;
 use crate::component::Waiter;
-use crate::node::overview::health::has_seat;
+use crate::node::overview::health::is_full_member;
 use crate::protocol::access_keys::{KeyChange, question};
 use crate::protocol::replicated_log::{CompactLog, Consistency, ReadStatus, TransferLeadership, Visit};
 use crate::protocol::request::Request;
@@ -32,7 +32,11 @@ impl Node {
             })
         };
         if !self.on_built_in_service(SERVICE, handler) {
-            self.bad(".has_replicated_log(..)", format!("the service '{SERVICE}' exists already"), "rename your own");
+            self.add_fault(
+                ".has_replicated_log(..)",
+                format!("the service '{SERVICE}' exists already"),
+                "rename your own",
+            );
         }
     }
 }
@@ -47,7 +51,7 @@ impl Running {
 
 fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>, CallError> {
     let unknown = |_| CallError::Refused(format!("{UNKNOWN_REQUEST}: use the same version"));
-    // The client must still learn why a step has not ended in time.
+    // Each step gets half of the client's timeout, so that the reason for a timeout still reaches the client.
     let (timeout, me) = (request.timeout / 2, node.incarnation().node);
     Ok(match postcard::from_bytes(&request.body).map_err(unknown)? {
         ClusterRequest::Members(false) => encoded(&node.members()?),
@@ -70,26 +74,26 @@ fn answer(node: &Running, images: &Images, request: &Request) -> Result<Vec<u8>,
         ClusterRequest::OpenImage => encoded(&images.open(node, timeout)?),
         ClusterRequest::ReadImage(number) => encoded(&images.read(number, timeout)?),
         ClusterRequest::Id => encoded(&node.call(ReadStatus, timeout)?.group),
-        ClusterRequest::IsSeated(id) if id != me => pass_on(node, id, request, &false),
-        ClusterRequest::IsSeated(_) => encoded(&is_seated(node, timeout.min(MEMBER_TIMEOUT / 2))?),
-        ClusterRequest::HasCopies(id, _) if id != me => pass_on(node, id, request, &OwnCopies::default()),
+        ClusterRequest::IsSeated(id) if id != me => forward(node, id, request, &false),
+        ClusterRequest::IsSeated(_) => encoded(&confirms_full_membership(node, timeout.min(MEMBER_TIMEOUT / 2))?),
+        ClusterRequest::HasCopies(id, _) if id != me => forward(node, id, request, &OwnCopies::default()),
         ClusterRequest::HasCopies(_, age) => encoded(&node.files().own_copies(node, age)?),
         ClusterRequest::Files(request) => node.files().answer(node, request, timeout)?,
     })
 }
 
-/// Lets a member answer for itself. `silence` is the answer for one that cannot.
-fn pass_on(node: &Running, to: NodeId, request: &Request, silence: &impl Serialize) -> Vec<u8> {
+/// Forwards a request to the member that it is about. `silence` is the answer if that member does not respond.
+fn forward(node: &Running, to: NodeId, request: &Request, silence: &impl Serialize) -> Vec<u8> {
     let answer = node.call_service(to, SERVICE, Vec::new(), &request.body, MEMBER_TIMEOUT.min(request.timeout / 2));
     answer.map_or_else(|_| encoded(silence), Into::into)
 }
 
-fn is_seated(node: &Running, timeout: Duration) -> Result<bool, CallError> {
+fn confirms_full_membership(node: &Running, timeout: Duration) -> Result<bool, CallError> {
     // This read succeeds only when the replica has applied all that is committed.
     if node.latest_members(timeout).is_err() {
         return Ok(false);
     }
-    Ok(has_seat(&node.call(ReadStatus, LOCAL_TIMEOUT)?, node.incarnation().node))
+    Ok(is_full_member(&node.call(ReadStatus, LOCAL_TIMEOUT)?, node.incarnation().node))
 }
 
 fn change_key(node: &Running, change: &KeyChange, timeout: Duration) -> Result<(), CallError> {

@@ -12,7 +12,7 @@ use std::time::Duration;
 const CHECK_THE_OTHERS: &str = "check that the other nodes run, and that all have the same secret and list of peers";
 
 /// Returns why the node cannot serve, with the next step. Blocks for up to `timeout`.
-pub(in crate::node) fn obstacle(node: &Handle, parts: &AddedParts, timeout: Duration) -> Option<String> {
+pub(in crate::node) fn readiness_problem(node: &Handle, parts: &AddedParts, timeout: Duration) -> Option<String> {
     if disk_shortage(node) == Some(Shortage::DiskFull) {
         return Some("its disk is out of space, inodes or quota, so it stores nothing new: make room".into());
     }
@@ -21,7 +21,7 @@ pub(in crate::node) fn obstacle(node: &Handle, parts: &AddedParts, timeout: Dura
     }
     #[cfg(feature = "replicated_log")]
     if has_log(node) {
-        return of_log(node, parts, timeout);
+        return log_problem(node, parts, timeout);
     }
     // A node without the overview cannot know more than that it runs.
     let overview = node.call(ReadOverview, timeout).ok()?;
@@ -42,9 +42,9 @@ pub(in crate::node) fn obstacle(node: &Handle, parts: &AddedParts, timeout: Dura
 pub(in crate::node) fn answers_clients(node: &Handle, parts: &AddedParts, timeout: Duration) -> bool {
     #[cfg(feature = "replicated_log")]
     if has_log(node) {
-        return of_log(node, parts, timeout).is_none();
+        return log_problem(node, parts, timeout).is_none();
     }
-    obstacle(node, parts, timeout).is_none()
+    readiness_problem(node, parts, timeout).is_none()
 }
 
 #[cfg(feature = "replicated_log")]
@@ -59,16 +59,17 @@ fn why_alone(node: &Handle) -> String {
 
 /// Reads as a client does. The read succeeds only if a leader has a majority and this replica has caught up.
 #[cfg(feature = "replicated_log")]
-fn of_log(node: &Handle, parts: &AddedParts, timeout: Duration) -> Option<String> {
+fn log_problem(node: &Handle, parts: &AddedParts, timeout: Duration) -> Option<String> {
     use crate::protocol::replicated_log::{Consistency, LevelRequest, ReadStatus};
     use crate::protocol::replicated_map::Get;
     let read = node.call(Get { keys: Vec::new(), level: Consistency::Linearizable }, timeout);
     let mut peers = node.call(LevelRequest::Read, timeout / 4).unwrap_or_default();
     if read.is_ok() {
-        // A rolling update must not go on while the nodes that it has replaced take no writes.
+        // Reads work, but the node may still see a split brain, or refuse writes until all members are upgraded. A rolling
+        // update must stop then.
         let stated = peers.rival.or(peers.writes_wait);
         let of_parts = || parts.iter().find_map(|part| part.readiness_problem(node, timeout / 4));
-        return stated.or_else(|| missing_seat(node, timeout / 4)).or_else(of_parts);
+        return stated.or_else(|| missing_vote(node, timeout / 4)).or_else(of_parts);
     }
     Some(match node.call(ReadStatus, timeout / 4) {
         Ok(status) => match (status.unusable, status.leader) {
@@ -87,19 +88,20 @@ fn of_log(node: &Handle, parts: &AddedParts, timeout: Duration) -> Option<String
 
 /// Returns why the replica does not count as a member yet.
 #[cfg(feature = "replicated_log")]
-fn missing_seat(node: &Handle, timeout: Duration) -> Option<String> {
+fn missing_vote(node: &Handle, timeout: Duration) -> Option<String> {
     let status = node.call(crate::protocol::replicated_log::ReadStatus, timeout);
     let why = "it has no vote yet, because it is new or has a new disk: wait, and stop no other node";
-    (!status.is_ok_and(|log| has_seat(&log, node.incarnation().node))).then(|| why.into())
+    (!status.is_ok_and(|log| is_full_member(&log, node.incarnation().node))).then(|| why.into())
 }
 
 /// Returns whether the replica of the node `me` is a voter, or a learner of a log that has no room for further voters.
 #[cfg(feature = "replicated_log")]
-pub(in crate::node) fn has_seat(
+pub(in crate::node) fn is_full_member(
     log: &crate::protocol::replicated_log::ReplicaStatus,
     me: crate::base::id::NodeId,
 ) -> bool {
     let learners = log.learners.iter().filter(|_| log.voters.len() >= crate::protocol::replicated_log::VOTERS_MAX);
-    // Voters come first, so a new replica that learns beside its old one is not seated yet.
+    // A node with a new disk is listed twice for a while: its old replica as a voter, and its new one as a learner.
+    // Voters are searched first, so such a node does not count yet.
     log.voters.iter().chain(learners).find(|it| it.node == me).is_some_and(|it| it.replica == log.replica)
 }

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::UNIX_EPOCH;
 
-pub(in crate::node) struct ThisMachine {
+/// The [`Host`] of a node that runs on threads.
+pub(super) struct ThisMachine {
     pub dir: Option<PathBuf>,
     pub delivered: Arc<AtomicU64>,
     /// Empty until the node has started.

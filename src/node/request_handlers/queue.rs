@@ -6,25 +6,25 @@ use crate::base::time::Time;
 use crate::protocol::request::Request;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What a running request occupies.
+/// The share of the concurrency limits that a running request holds.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Place {
+pub(super) enum Permit {
     /// One of the shared threads, and the turn of this caller at this service.
     Ordered { caller: Incarnation, service: Kind },
     /// A part of one handler's own limit.
     Limited { service: Kind, version: u16 },
 }
 
-impl Place {
+impl Permit {
     pub(super) fn service(self) -> Kind {
-        let (Place::Ordered { service, .. } | Place::Limited { service, .. }) = self;
+        let (Permit::Ordered { service, .. } | Permit::Limited { service, .. }) = self;
         service
     }
 }
 
-/// A request that waits for its place.
+/// A request that waits for its permit.
 pub(super) struct QueuedRequest {
-    pub(super) place: Place,
+    pub(super) permit: Permit,
     pub(super) request: Request,
     pub(super) caller: ServiceCaller,
     /// The caller gives up at this time.
@@ -58,9 +58,9 @@ struct Limited {
 /// ([`Config::serving_max`](crate::protocol::request::Config::serving_max)).
 pub(super) struct Queue {
     threads: usize,
-    running: BTreeSet<Place>,
+    running: BTreeSet<Permit>,
     waiting: VecDeque<QueuedRequest>,
-    limited: BTreeMap<Place, Limited>,
+    limited: BTreeMap<Permit, Limited>,
 }
 
 impl Queue {
@@ -71,20 +71,20 @@ impl Queue {
 
     /// Adds a request. `limit` is its handler's own limit; without one, the request is ordered.
     pub(super) fn push(&mut self, request: Request, limit: Option<usize>, caller: ServiceCaller, now: Time) {
-        let (place, waiting) = match limit {
-            None => (Place::Ordered { caller: request.from, service: request.kind }, &mut self.waiting),
+        let (permit, waiting) = match limit {
+            None => (Permit::Ordered { caller: request.from, service: request.kind }, &mut self.waiting),
             Some(limit) => {
-                let place = Place::Limited { service: request.kind, version: request.version };
-                (place, &mut self.limited.entry(place).or_insert(Limited { limit, ..Limited::default() }).waiting)
+                let permit = Permit::Limited { service: request.kind, version: request.version };
+                (permit, &mut self.limited.entry(permit).or_insert(Limited { limit, ..Limited::default() }).waiting)
             }
         };
         waiting.retain(|waiting| waiting.deadline > now);
         // The request has already waited in the mailbox.
         let deadline: Time = caller.deadline().min(now + request.timeout);
-        waiting.push_back(QueuedRequest { place, request, caller, deadline });
+        waiting.push_back(QueuedRequest { permit, request, caller, deadline });
     }
 
-    /// Takes a request that may run now. It keeps its place until [`Queue::ended`].
+    /// Takes a request that may run now. It keeps its permit until [`Queue::ended`].
     pub(super) fn next(&mut self, now: Time) -> Option<QueuedRequest> {
         for handler in self.limited.values_mut().filter(|handler| handler.running < handler.limit) {
             if let Some(next) = std::iter::from_fn(|| handler.waiting.pop_front()).find(|next| next.deadline > now) {
@@ -96,16 +96,16 @@ impl Queue {
             return None;
         }
         self.waiting.retain(|waiting| waiting.deadline > now);
-        let at = self.waiting.iter().position(|waiting| !self.running.contains(&waiting.place))?;
+        let at = self.waiting.iter().position(|waiting| !self.running.contains(&waiting.permit))?;
         let next = self.waiting.remove(at)?;
-        self.running.insert(next.place);
+        self.running.insert(next.permit);
         Some(next)
     }
 
-    pub(super) fn ended(&mut self, place: Place) {
-        match self.limited.get_mut(&place) {
+    pub(super) fn ended(&mut self, permit: Permit) {
+        match self.limited.get_mut(&permit) {
             Some(handler) => handler.running -= 1,
-            None => _ = self.running.remove(&place),
+            None => _ = self.running.remove(&permit),
         }
     }
 
@@ -136,8 +136,8 @@ mod tests {
     }
 
     /// The numbers of all requests that may run now.
-    fn started(queue: &mut Queue, now: Time) -> Vec<(u64, Place)> {
-        std::iter::from_fn(|| queue.next(now)).map(|next| (next.caller.number(), next.place)).collect()
+    fn started(queue: &mut Queue, now: Time) -> Vec<(u64, Permit)> {
+        std::iter::from_fn(|| queue.next(now)).map(|next| (next.caller.number(), next.permit)).collect()
     }
 
     #[test]

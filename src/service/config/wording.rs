@@ -3,7 +3,7 @@
 //! The checks of a node name builder calls, such as `Ring::copies(9)`. Each such call has a key, so the call can be
 //! replaced by what the person wrote, `--replicas 9`. A suggested call is spelt in the same way as the mistake.
 
-use super::{Given, KeyName, KnownKey, Origin, known, path};
+use super::{KeyName, KnownKey, Origin, SourcedValue, known, path};
 use crate::base::settings::toml_value;
 use crate::component::WiringFault;
 use crate::node::StartError;
@@ -28,7 +28,7 @@ const TYPES: [(&str, &str); 2] = [("Steganography", "stego_service"), ("LeaderEl
 /// See [the module](self).
 pub(crate) struct Wording {
     known: Vec<KnownKey>,
-    values: BTreeMap<KeyName, Given>,
+    values: BTreeMap<KeyName, SourcedValue>,
     flags: BTreeMap<KeyName, &'static str>,
 }
 
@@ -41,7 +41,7 @@ struct Call<'a> {
 }
 
 impl Wording {
-    pub(super) fn new(values: BTreeMap<KeyName, Given>, flags: BTreeMap<KeyName, &'static str>) -> Self {
+    pub(super) fn new(values: BTreeMap<KeyName, SourcedValue>, flags: BTreeMap<KeyName, &'static str>) -> Self {
         Wording { known: known(), values, flags }
     }
 
@@ -69,7 +69,7 @@ impl Wording {
     /// Returns the value of the key as the person wrote it.
     fn quote(&self, key: KeyName) -> Option<String> {
         let copy = self.values.get(&key)?;
-        let Given { value, origin, place, key } = self.values.get(&copy.key).unwrap_or(copy);
+        let SourcedValue { value, origin, place, key } = self.values.get(&copy.key).unwrap_or(copy);
         match origin {
             Origin::Default => None,
             Origin::File => Some(format!("{place}: {} = {value}", path(*key))),

@@ -74,7 +74,7 @@ async fn publish(page: Arc<dyn Page>, newest: &watch::Sender<Bytes>) {
     while !newest.is_closed() {
         let (next_at, page) = (Instant::now() + page.refresh_interval(), page.clone());
         let Ok(event) = tokio::task::spawn_blocking(move || render(&*page)).await else { return };
-        // Heartbeats follow a successful view. So the browser also notices a page that hangs.
+        // A heartbeat is sent only after a view was rendered, so the browser also notices a server whose rendering hangs.
         if event != *newest.borrow() || published_at.elapsed() >= HEARTBEAT_INTERVAL {
             newest.send_replace(event);
             published_at = Instant::now();

@@ -156,7 +156,7 @@ const SHARED: &[Asset] = assets!("nw.css" "nw.js" "live.js" "well.svg" "busy.svg
 pub(super) enum Scripts {
     None,
     /// The page's scripts, without live changes.
-    Still,
+    Static,
     Live,
 }
 

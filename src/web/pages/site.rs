@@ -4,7 +4,7 @@ use super::cluster::states;
 use super::form::Fields;
 use super::gate::{self, Gate};
 use super::live::Streams;
-use super::page::{self, Scripts, FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView};
+use super::page::{self, FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView, Scripts};
 use crate::base::access_key::{AccessKey, Need, Right};
 use crate::web::server::auth::{self, AccessError, BearerToken};
 use crate::web::server::connections::{TURN_TIMEOUT, keep_until_sent};
@@ -121,7 +121,8 @@ impl Site {
         if let Err(reason) = self.gate.check_source(&headers, is_post, client.is_tls) {
             return self.text(403, reason);
         }
-        // The server drops the body of a response to HEAD. A link checker must not use up a login.
+        // HEAD is answered like GET, and the server drops the body. `/login` is excepted, because a link checker would
+        // use up the one-time code.
         let is_head = head.method == Method::HEAD && path != "/login";
         if !is_post && !is_head && head.method != Method::GET {
             let allowed = if path == "/login" { "GET, POST" } else { "GET, HEAD, POST" };
@@ -266,7 +267,7 @@ impl Site {
                 let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
                 (status, [(header::CONTENT_TYPE, content_type)], content).into_response()
             }
-            PageReply::View(status, view) => self.response(document(&*self.page, status, &view, Scripts::Still)),
+            PageReply::View(status, view) => self.response(document(&*self.page, status, &view, Scripts::Static)),
             PageReply::SeeOther(path) => (StatusCode::SEE_OTHER, [(header::LOCATION, path)]).into_response(),
         }
     }

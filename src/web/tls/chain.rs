@@ -1,8 +1,8 @@
 //! Checks the dates, purpose, signature and names of a server's certificates. The server knows only
 //! the authorities of its machine, and its clients may trust others.
 //!
-//! Without roots, a verification always fails. But it checks the dates and the purpose before it looks for the issuer,
-//! and its errors have the details.
+//! The dates and the purpose are read from the errors of rustls. A verification against an empty set of roots always
+//! fails, but it checks these before it looks for the issuer, and its error contains them.
 
 use super::provider::{provider, system_roots};
 use crate::base::words::counted;
@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 use webpki::EndEntityCert;
 
-/// The end is near in the last tenth of a certificate's life, but not earlier than this.
+/// The warning about an expiry begins in the last tenth of a certificate's life, but at most this long before its end.
 const NEAR_END_SECONDS: u64 = 14 * 24 * 3600;
 
 /// The certificates of one file. Times are seconds since 1970.

@@ -38,9 +38,9 @@ use tokio_rustls::server::TlsStream;
 /// Time between two readings of the files. The content is compared, because copies and links may keep a file's time.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A certificate chain with its private key, which follows two files. Clones share the newest usable pair.
+/// A certificate chain with its private key, which is reloaded when its two files change. Clones share the newest usable pair.
 #[derive(Clone)]
-pub struct ServerCertificate(Arc<Mutex<Follower>>);
+pub struct ServerCertificate(Arc<Mutex<Reloader>>);
 
 impl ServerCertificate {
     /// Reads both PEM files. Accepts an expired certificate, because a node must be able to start and vote with it.
@@ -49,34 +49,34 @@ impl ServerCertificate {
     /// A file cannot be read or parsed, or the key does not belong to the certificate.
     pub fn load(cert: impl AsRef<Path>, key: impl AsRef<Path>) -> Result<Self, TlsError> {
         let current = KeyPair::parse(PemFile::read(cert.as_ref())?, PemFile::read(key.as_ref())?)?;
-        Ok(ServerCertificate(Arc::new(Mutex::new(Follower { current, read_at: None, warnings: Vec::new() }))))
+        Ok(ServerCertificate(Arc::new(Mutex::new(Reloader { current, read_at: None, warnings: Vec::new() }))))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Follower> {
+    fn lock(&self) -> MutexGuard<'_, Reloader> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads the files again if that is due. May block on the disk.
-    fn follow(&self) -> MutexGuard<'_, Follower> {
-        let mut follower = self.lock();
-        if follower.read_at.is_none_or(|at| at.elapsed() >= READ_INTERVAL) {
-            follower.read_files();
+    fn reloaded(&self) -> MutexGuard<'_, Reloader> {
+        let mut reloader = self.lock();
+        if reloader.read_at.is_none_or(|at| at.elapsed() >= READ_INTERVAL) {
+            reloader.read_files();
         }
-        follower
+        reloader
     }
 
     pub(super) fn config(&self) -> Arc<ServerConfig> {
-        self.follow().current.config()
+        self.reloaded().current.config()
     }
 
     /// Returns why all clients refuse the certificate in use.
     pub(crate) fn refusal(&self) -> Option<String> {
-        self.follow().refusal()
+        self.reloaded().refusal()
     }
 
     /// Returns the most urgent thing that an operator should know.
     pub(crate) fn warning(&self) -> Option<String> {
-        self.follow().warnings.first().cloned()
+        self.reloaded().warnings.first().cloned()
     }
 
     /// Returns whether a client that asks for this name or IP address accepts the certificate.
@@ -97,10 +97,10 @@ impl fmt::Debug for ServerCertificate {
 pub(crate) struct Acceptor(watch::Receiver<Arc<ServerConfig>>);
 
 impl Acceptor {
-    /// Starts a task that follows the files. The task ends with the runtime of the server thread.
+    /// Starts a task that reloads the files. The task ends with the runtime of the server thread.
     pub(crate) fn start(certificate: ServerCertificate) -> Self {
         let (sender, receiver) = watch::channel(certificate.config());
-        tokio::spawn(follow(certificate, sender));
+        tokio::spawn(reload_regularly(certificate, sender));
         Acceptor(receiver)
     }
 
@@ -111,9 +111,10 @@ impl Acceptor {
     }
 }
 
-async fn follow(certificate: ServerCertificate, in_use: watch::Sender<Arc<ServerConfig>>) {
+async fn reload_regularly(certificate: ServerCertificate, in_use: watch::Sender<Arc<ServerConfig>>) {
     loop {
-        // Another user of the certificate may have found new files. `health` must not be green long before this port.
+        // The health check shares the certificate, and may load new files first. This port looks more often than the
+        // files are read, so that it has the new certificate soon after `health` reports success.
         tokio::time::sleep(READ_INTERVAL / 4).await;
         // A slow disk must not stop the thread that serves all connections.
         let certificate = certificate.clone();
@@ -123,14 +124,14 @@ async fn follow(certificate: ServerCertificate, in_use: watch::Sender<Arc<Server
 }
 
 /// The newest usable certificate of two files.
-struct Follower {
+struct Reloader {
     current: KeyPair,
     read_at: Option<Instant>,
     /// The problems at the last reading, the most urgent first.
     warnings: Vec<String>,
 }
 
-impl Follower {
+impl Reloader {
     fn refusal(&self) -> Option<String> {
         let error = self.current.refusal()?;
         Some(format!("clients will refuse this server, because the certificate from {error}"))
@@ -202,7 +203,7 @@ impl KeyPair {
         }
         let successor = Self::parse(cert, key)?;
         let (chain, now) = (&successor.chain, UnixTime::now().as_secs());
-        // A certificate that nobody accepts any more is not worth keeping.
+        // Worse files are refused only while clients still accept the present certificate.
         let regression = || self.chain.refusal(now).is_none().then(|| chain.regression(&self.chain, now)).flatten();
         match chain.refusal(now).map(String::from).or_else(regression) {
             Some(why) => Err(successor.cert.wrong(why)),

@@ -1,4 +1,4 @@
-//! The page *Cluster*: a sentence, a picture, and the tables that prove the sentence.
+//! The page *Cluster*: a summary of the cluster's health, a drawing of the mesh, and the tables behind that summary.
 //! The page only reads, unless the program lets it delete states.
 
 mod metrics;
@@ -127,7 +127,7 @@ impl Page for ClusterPage {
         Some(reply.unwrap_or_else(|error| PageReply::text(503, &error.to_string())))
     }
 
-    /// A view can wait 500 ms for a silent node. The sum of both times stays below one second.
+    /// A view can wait 500 ms for a silent node. With this pause, the page still changes at least once a second.
     fn refresh_interval(&self) -> Duration {
         Duration::from_millis(450)
     }

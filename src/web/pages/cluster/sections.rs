@@ -195,8 +195,8 @@ pub(super) fn services(overview: &Overview, sharing_counts: &[(&str, u64)]) -> H
     html!(r#"<div class="three wide">{}</div>"#, sections.into_iter().flatten().collect::<Html>())
 }
 
-fn section(title: &str, health: Health, sentence: &str, proof: &Html) -> Html {
-    html!(r#"<section><h2 class="is {}">{}</h2><p>{}</p>{}</section>"#, health.name(), title, sentence, proof)
+fn section(title: &str, health: Health, sentence: &str, details: &Html) -> Html {
+    html!(r#"<section><h2 class="is {}">{}</h2><p>{}</p>{}</section>"#, health.name(), title, sentence, details)
 }
 
 fn facts(facts: &[(&str, String)]) -> Html {
@@ -230,8 +230,8 @@ fn files(files: &FilesOverview, now_ms: u64) -> Html {
     if let Some(repair) = &files.repair {
         rows.push(("Repaired", format!("{} of {}", number(repair.done), counted(repair.total, "part"))));
     }
-    let proof = html!(r#"{}<a href="/copies"><small>The copies of each file</small></a>"#, facts(&rows));
-    section("Files", files.health, &files.sentence, &proof)
+    let details = html!(r#"{}<a href="/copies"><small>The copies of each file</small></a>"#, facts(&rows));
+    section("Files", files.health, &files.sentence, &details)
 }
 
 fn tasks(tasks: &TasksOverview) -> Html {

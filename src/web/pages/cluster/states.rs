@@ -102,7 +102,7 @@ fn list(name: &str, source: &dyn StateSource, prefix: &str, after: Option<&str>)
     Ok(page(200, format!("The states of {name}"), sentence, &content))
 }
 
-/// Tells the states of one key apart.
+/// Identifies one version of a state, so that a deletion can name the version that the user has seen.
 fn version_of(state: &[u8]) -> String {
     let mut hasher = DefaultHasher::new();
     hasher.write(state);
