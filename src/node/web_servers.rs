@@ -13,7 +13,9 @@ use crate::base::error::CallError;
 use crate::base::settings::{Wrong, settings};
 use crate::component::WiringFault;
 use crate::protocol::overview::{ClusterHistory, CopiesPage, HistorySpan, NodeGauges, Overview};
-use crate::web::pages::{ClusterPage, ClusterSource, OwnFigure, PageServer, Site, StateLists, TOKEN_FILE, page_token};
+use crate::web::pages::{
+    ClusterPage, ClusterSource, LocalMetric, PageServer, Site, StateLists, TOKEN_FILE, page_token,
+};
 use crate::web::server::listener::PortRules;
 use crate::web::server::origins::WebOrigin;
 use crate::web::tls::ServerCertificate;
@@ -256,21 +258,21 @@ impl Running {
         self.node.shared.http_load.clone()
     }
 
-    pub(super) fn own_figures(&self) -> Vec<OwnFigure> {
-        let mut figures = OwnFigure::of_load(&self.http_load());
+    pub(super) fn local_metrics(&self) -> Vec<LocalMetric> {
+        let mut metrics = LocalMetric::of_load(&self.http_load());
         for (peer, sent, received) in self.handle().links().map(|links| links.traffic()).unwrap_or_default() {
             let of_peer =
-                |name, help, bytes: u64| OwnFigure { name, help, peer: Some(peer.to_string()), value: bytes as f64 };
-            figures.push(of_peer("peer_sent_bytes_total", "Bytes written to the link.", sent));
-            figures.push(of_peer("peer_received_bytes_total", "Bytes read from the link.", received));
+                |name, help, bytes: u64| LocalMetric { name, help, peer: Some(peer.to_string()), value: bytes as f64 };
+            metrics.push(of_peer("peer_sent_bytes_total", "Bytes written to the link.", sent));
+            metrics.push(of_peer("peer_received_bytes_total", "Bytes read from the link.", received));
         }
         #[cfg(feature = "replicated_log")]
-        figures.extend(
+        metrics.extend(
             self.call(crate::protocol::replicated_log::ReadFigures, READY_TIMEOUT).into_iter().flat_map(log_metrics),
         );
         let of_parts = self.node.shared.parts.iter().flat_map(|part| part.metrics(self, READY_TIMEOUT));
-        figures.extend(of_parts.map(|(name, help, value)| OwnFigure { name, help, peer: None, value: value as f64 }));
-        figures
+        metrics.extend(of_parts.map(|(name, help, value)| LocalMetric { name, help, peer: None, value: value as f64 }));
+        metrics
     }
 }
 
@@ -295,8 +297,8 @@ impl ClusterSource for Running {
         Running::copies(self, after, limit)
     }
 
-    fn own_figures(&self) -> Vec<OwnFigure> {
-        Running::own_figures(self)
+    fn local_metrics(&self) -> Vec<LocalMetric> {
+        Running::local_metrics(self)
     }
 
     fn keys(&self) -> Option<Arc<KeyChecker>> {
@@ -461,7 +463,7 @@ impl BoundWebServers {
 }
 
 #[cfg(feature = "replicated_log")]
-fn log_metrics(log: crate::protocol::replicated_log::LogFigures) -> impl Iterator<Item = OwnFigure> {
+fn log_metrics(log: crate::protocol::replicated_log::LogFigures) -> impl Iterator<Item = LocalMetric> {
     let counts = [
         ("log_leader_changes_total", "New leaders that this node has seen.", log.leader_changes),
         ("log_snapshots_written_total", "Snapshots written to the disk.", log.snapshots_written),
@@ -481,5 +483,5 @@ fn log_metrics(log: crate::protocol::replicated_log::LogFigures) -> impl Iterato
         ("clock_offset_seconds", "Lead of the wall clock over the cluster's time; 0 within a second.", offset),
     ];
     let all = counts.into_iter().map(|(name, help, count)| (name, help, Some(count as f64))).chain(others);
-    all.filter_map(|(name, help, value)| Some(OwnFigure { name, help, peer: None, value: value? }))
+    all.filter_map(|(name, help, value)| Some(LocalMetric { name, help, peer: None, value: value? }))
 }

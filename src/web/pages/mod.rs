@@ -23,11 +23,11 @@ mod tests;
 
 #[cfg(all(feature = "ring", feature = "http"))]
 pub(crate) use cluster::METRICS_TYPE;
-pub use cluster::{ClusterPage, ClusterSource, OwnFigure, StateLists};
+pub use cluster::{ClusterPage, ClusterSource, LocalMetric, StateLists};
 pub use form::Fields;
 pub(crate) use gate::random_text;
 pub use gate::{TOKEN_FILE, page_token};
 pub(crate) use markup::html;
 pub use markup::{Html, ToHtml};
-pub use page::{Asset, Page, PageReply, PageRequest, PageView, Sky};
+pub use page::{Asset, Page, PageReply, PageRequest, PageView, Tint};
 pub use site::{PageServer, Site};

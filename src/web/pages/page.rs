@@ -63,7 +63,7 @@ pub struct Asset {
 
 /// The state that the tint of a page and the icon of its tab show.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub enum Sky {
+pub enum Tint {
     /// Plain paper: all is well.
     Well,
     /// Blue: work is in progress, or somebody waits.
@@ -77,15 +77,15 @@ pub enum Sky {
     Unknown,
 }
 
-impl Sky {
+impl Tint {
     /// Returns the class in the style sheet.
     pub fn class(self) -> &'static str {
         match self {
-            Sky::Well => "well",
-            Sky::Busy => "busy",
-            Sky::Look => "look",
-            Sky::Down => "down",
-            Sky::Unknown => "unknown",
+            Tint::Well => "well",
+            Tint::Busy => "busy",
+            Tint::Look => "look",
+            Tint::Down => "down",
+            Tint::Unknown => "unknown",
         }
     }
 }
@@ -96,7 +96,7 @@ pub struct PageView {
     /// Title of the tab.
     pub title: String,
     /// Tint and icon.
-    pub sky: Sky,
+    pub tint: Tint,
     /// Text at the right of the header, such as "As seen from alpha".
     pub note: String,
     /// Name of the server in the sentence "... has not answered for 6 s".
@@ -188,7 +188,7 @@ pub(super) fn document(page: &dyn Page, view: &PageView, scripts: Scripts) -> Ht
 <nav aria-label="Pages"><a href="/" aria-current="page">{5}</a></nav><small id="note">{6}</small></header>
 <main id="main" class="page">{7}</main><footer id="footer">{8}</footer></body></html>"##,
         view.title,
-        view.sky.class(),
+        view.tint.class(),
         SHARED.iter().chain(page.assets()).map(link).collect::<Html>(),
         view.source,
         scripts == Scripts::Live,

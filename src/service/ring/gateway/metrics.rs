@@ -4,7 +4,7 @@
 use super::bodies::{ResponseBody, whole};
 use super::nodes::Nodes;
 use crate::service::ring::text::ClientError;
-use crate::web::pages::{METRICS_TYPE, OwnFigure};
+use crate::web::pages::{LocalMetric, METRICS_TYPE};
 use crate::web::server::auth::{self, AccessError};
 use crate::web::server::listener::Client;
 use crate::web::{BearerToken, LoadMeter};
@@ -35,7 +35,7 @@ pub(super) async fn answer(
     } else {
         auth::admit(token, headers)?;
     }
-    let mut response = Response::new(whole(OwnFigure::text(&OwnFigure::of_load(meter))));
+    let mut response = Response::new(whole(LocalMetric::text(&LocalMetric::of_load(meter))));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(METRICS_TYPE));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)

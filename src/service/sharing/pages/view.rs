@@ -6,7 +6,7 @@ use crate::base::words::{counted, list};
 use crate::service::sharing::error::Refusal;
 use crate::service::sharing::peer::{Catalog, FolderStatus, GrantInfo, PeerStatus, RequestInfo};
 use crate::service::sharing::records::{GrantStatus, RequestStatus};
-use crate::web::pages::{Html, PageView, Sky, html};
+use crate::web::pages::{Html, PageView, Tint, html};
 use std::collections::BTreeSet;
 
 /// The state of the connection to the cluster.
@@ -42,19 +42,19 @@ pub(super) fn render(
 ) -> PageView {
     let (catalog, is_connected) = (sections.catalog, contact == ClusterContact::Connected);
     let is_new = catalog.grants.is_empty() && catalog.pictures.iter().all(|picture| picture.owner != catalog.me);
-    let (sky, headline, advice) = match (contact, askers(catalog)) {
+    let (tint, headline, advice) = match (contact, askers(catalog)) {
         (ClusterContact::Rejected(why), _) => {
-            (Sky::Down, "The cluster rejects this peer.".into(), html!("<p>The reason: {}.</p>", why))
+            (Tint::Down, "The cluster rejects this peer.".into(), html!("<p>The reason: {}.</p>", why))
         }
         (ClusterContact::Lost(as_of), _) => {
-            (Sky::Unknown, "The cluster does not answer.".into(), outdated(sections.now, as_of))
+            (Tint::Unknown, "The cluster does not answer.".into(), outdated(sections.now, as_of))
         }
-        (_, Some(names)) => (Sky::Busy, format!("{names} would like to see pictures of yours."), Html::default()),
+        (_, Some(names)) => (Tint::Busy, format!("{names} would like to see pictures of yours."), Html::default()),
         _ if folder.problem.is_some() || !folder.absent.is_empty() => {
-            (Sky::Look, "Your folder needs a look.".into(), Html::default())
+            (Tint::Look, "Your folder needs a look.".into(), Html::default())
         }
-        _ if is_new => (Sky::Well, "Put up your first picture.".into(), welcome(watched)),
-        _ => (Sky::Well, "Nobody waits for you.".into(), Html::default()),
+        _ if is_new => (Tint::Well, "Put up your first picture.".into(), welcome(watched)),
+        _ => (Tint::Well, "Nobody waits for you.".into(), Html::default()),
     };
     let alone = html!(
         r#"<section id="alone"><h2>People</h2>
@@ -82,7 +82,7 @@ shares with whom, how large and when. They never see a picture or its title.</p>
     );
     let note = format!("You are {}, {}connected", name(catalog, catalog.me), if is_connected { "" } else { "not " });
     let footer = html!(r#"<a href="/pictures.json"><small>The same as JSON</small></a>"#);
-    PageView { sky, note, footer, ..plain(main) }
+    PageView { tint, note, footer, ..plain(main) }
 }
 
 fn askers(catalog: &Catalog) -> Option<String> {

@@ -7,7 +7,7 @@ use crate::web::server::meter::{Load, LoadMeter};
 /// The content type of the format.
 pub(crate) const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-const HTTP_FIGURES: [(&str, &str, Load); 5] = [
+const HTTP_METRICS: [(&str, &str, Load); 5] = [
     ("http_connections", "Open connections, with those of watches.", Load::Connections),
     ("http_watches", "Open watches and streams of events.", Load::Watches),
     ("http_requests_waiting", "Requests that wait for their turn.", Load::Waiting),
@@ -17,7 +17,7 @@ const HTTP_FIGURES: [(&str, &str, Load); 5] = [
 
 /// A sample about the process that answers.
 #[derive(Debug)]
-pub struct OwnFigure {
+pub struct LocalMetric {
     /// The metric's name without `nodewright_`. A counter ends with `_total`.
     pub name: &'static str,
     /// One sentence.
@@ -28,11 +28,11 @@ pub struct OwnFigure {
     pub value: f64,
 }
 
-impl OwnFigure {
+impl LocalMetric {
     /// Returns the load of the ports that share `meter`.
     pub(crate) fn of_load(meter: &LoadMeter) -> Vec<Self> {
-        HTTP_FIGURES
-            .map(|(name, help, load)| OwnFigure { name, help, peer: None, value: meter.get(load) as f64 })
+        HTTP_METRICS
+            .map(|(name, help, load)| LocalMetric { name, help, peer: None, value: meter.get(load) as f64 })
             .into()
     }
 
@@ -49,10 +49,10 @@ pub(super) fn reply(
     overview: &Overview,
     sharing: &[(&str, u64)],
     gauges: &[NodeGauges],
-    own: &[OwnFigure],
+    own: &[LocalMetric],
 ) -> PageReply {
     let mut metrics = Metrics::default();
-    for OwnFigure { name, help, peer, value } in own {
+    for LocalMetric { name, help, peer, value } in own {
         let labels = [("node", overview.seen_from.as_str())].into_iter().chain(peer.as_deref().map(|it| ("peer", it)));
         metrics.gauge(name, help, &Vec::from_iter(labels), Some(*value));
     }

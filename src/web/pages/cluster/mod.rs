@@ -5,13 +5,13 @@ mod metrics;
 mod sections;
 pub(super) mod states;
 
+pub use metrics::LocalMetric;
 #[cfg(all(feature = "ring", feature = "http"))]
 pub(crate) use metrics::METRICS_TYPE;
-pub use metrics::OwnFigure;
 pub use states::StateLists;
 
 use super::markup::{Html, html};
-use super::page::{Asset, Page, PageReply, PageRequest, PageView, Sky};
+use super::page::{Asset, Page, PageReply, PageRequest, PageView, Tint};
 use crate::base::error::CallError;
 use crate::base::words::duration;
 use crate::protocol::overview::{
@@ -42,8 +42,8 @@ pub trait ClusterSource: Send + Sync {
     fn copies(&self, after: &str, limit: usize) -> Result<CopiesPage, CallError>;
     /// Returns the numbers of picture sharing, each with its name. A node without a directory has none.
     fn sharing(&self) -> Vec<(&'static str, u64)>;
-    /// Returns the figures that only this node has.
-    fn own_figures(&self) -> Vec<OwnFigure> {
+    /// Returns the metrics that only this node has.
+    fn local_metrics(&self) -> Vec<LocalMetric> {
         Vec::new()
     }
     /// See [`Page::keys`].
@@ -108,10 +108,9 @@ impl Page for ClusterPage {
         let history = |span| self.0.history(span).map(|history| PageReply::json(200, &json!(history)));
         let reply = match request.path.as_str() {
             "/cluster.json" => self.0.overview().map(|overview| PageReply::json(200, &json!(overview))),
-            "/metrics" => self
-                .0
-                .overview()
-                .map(|overview| metrics::reply(&overview, &self.0.sharing(), &self.0.gauges(), &self.0.own_figures())),
+            "/metrics" => self.0.overview().map(|overview| {
+                metrics::reply(&overview, &self.0.sharing(), &self.0.gauges(), &self.0.local_metrics())
+            }),
             "/history.json" => match request.query.get("span") {
                 None | Some("15m") => history(HistorySpan::Seconds),
                 Some("24h") => history(HistorySpan::Minutes),
@@ -147,19 +146,19 @@ impl Page for ClusterPage {
 
 impl ClusterPage {
     fn framed(&self, title: String, health: Health, main: Html) -> PageView {
-        let sky = match health {
-            Health::Well => Sky::Well,
-            Health::Busy => Sky::Busy,
-            Health::Unknown => Sky::Unknown,
-            Health::Look => Sky::Look,
-            Health::Down => Sky::Down,
+        let tint = match health {
+            Health::Well => Tint::Well,
+            Health::Busy => Tint::Busy,
+            Health::Unknown => Tint::Unknown,
+            Health::Look => Tint::Look,
+            Health::Down => Tint::Down,
         };
         let footer = html!(
             r#"<small>The same as data: <a href="/cluster.json">cluster.json</a>, <a href="/history.json">history.json</a>,
 <a href="/metrics">metrics</a></small><small>In a terminal: <code>nodewright status</code></small>"#
         );
         let source = self.0.name().to_owned();
-        PageView { title, sky, note: format!("As seen from {source}"), source, main, footer }
+        PageView { title, tint, note: format!("As seen from {source}"), source, main, footer }
     }
 }
 
