@@ -12,6 +12,7 @@ use std::time::Duration;
 const CHECK_THE_OTHERS: &str = "check that the other nodes run, and that all have the same secret and list of peers";
 
 /// Returns why the node cannot serve, with the next step. Blocks for up to `timeout`.
+#[cfg_attr(not(feature = "replicated_log"), expect(unused_variables, reason = "only a node with a log asks its parts"))]
 pub(in crate::node) fn readiness_problem(node: &Handle, parts: &AddedParts, timeout: Duration) -> Option<String> {
     if disk_shortage(node) == Some(Shortage::DiskFull) {
         return Some("its disk is out of space, inodes or quota, so it stores nothing new: make room".into());
