@@ -3,8 +3,8 @@
 //! **Guarantee.** A server uses a key only while a majority has confirmed it within [`CONFIRMED_FOR`]. So a removal takes
 //! effect everywhere, also on a node that is cut off, and depends on no wall clock.
 //!
-//! A write can wait for minutes behind that check. So it carries its key as a fence, which the log checks when it applies
-//! the write.
+//! A write can wait for minutes after that check, and its key may be removed meanwhile. So the write carries its key as a
+//! fencing token, which the log checks when it applies the write.
 //!
 //! The log holds the plain secrets, because signatures are checked with them.
 
@@ -17,7 +17,7 @@ use std::time::Duration;
 pub const CONFIRMED_FOR: Duration = Duration::from_secs(2);
 /// How long a request waits for a majority to confirm its key. An election fits into this time.
 pub const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
-/// The shortest time between two reads of the keys. Strangers cause a read with each wrong key.
+/// The shortest time between two reads of the keys. Each unknown key causes a read, so this limits the load from unauthenticated clients.
 pub const READ_PAUSE: Duration = Duration::from_millis(100);
 /// Why a key is refused that no majority confirms.
 pub const UNCONFIRMED: &str = "this node reaches no majority, so it cannot tell whether the key is still valid";
@@ -25,7 +25,7 @@ pub const UNCONFIRMED: &str = "this node reaches no majority, so it cannot tell 
 pub const UNKNOWN: &str = super::error::texts::ACCESS_KEY_UNKNOWN;
 
 /// The start of each key's text.
-const MARK: &str = "nwa1-";
+const TEXT_PREFIX: &str = "nwa1-";
 const NAME_BYTES_MAX: usize = 64;
 /// Maximum number of collections and prefixes of one key.
 const PLACES_MAX: usize = 32;
@@ -96,10 +96,10 @@ pub(crate) fn is_same_secret(own: &[u8], given: &[u8]) -> bool {
 
 /// Returns the name in a key's text, or `None` if the text is no key.
 pub fn name_in(text: &str) -> Option<&str> {
-    Some(text.strip_prefix(MARK)?.rsplit_once('-')?.0)
+    Some(text.strip_prefix(TEXT_PREFIX)?.rsplit_once('-')?.0)
 }
 
-/// Checks the name of a key. The text of a key is too long for a name.
+/// Checks the name of a key. A key's secret text is too long for a name, so it cannot become one by mistake.
 ///
 /// # Errors
 /// Says what a name is, without repeating the text.
@@ -127,7 +127,7 @@ impl AccessKey {
         key.check().map(|()| key)
     }
 
-    /// The log applies this rule, so a change needs a new level.
+    /// Validates the key. Replicas run this check in `apply`, so changing it needs a new cluster level.
     pub(crate) fn check(&self) -> Result<(), String> {
         check_name(&self.name)?;
         let mut places = self.collections.iter().chain(&self.prefixes);
@@ -161,7 +161,7 @@ impl AccessKey {
     /// Returns the secret text that a client sends.
     pub fn text(&self) -> String {
         let half = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u128::from(*byte));
-        format!("{MARK}{}-{:032x}{:032x}", self.name, half(&self.secret[..16]), half(&self.secret[16..]))
+        format!("{TEXT_PREFIX}{}-{:032x}{:032x}", self.name, half(&self.secret[..16]), half(&self.secret[16..]))
     }
 
     /// Returns whether `given` is this key's text, in a time that says nothing about the secret.
@@ -252,7 +252,7 @@ impl fmt::Debug for AccessKey {
 pub struct KeyRing(pub(crate) BTreeMap<String, AccessKey>);
 
 impl KeyRing {
-    /// Reads the answer to the machine's question.
+    /// Decodes the answer that the keys' state machine gives to a query.
     pub fn decode(answer: &[u8]) -> Option<Self> {
         postcard::from_bytes(answer).ok()
     }

@@ -14,7 +14,7 @@ pub type Undecodable = postcard::DeserializerError<postcard::UnexpectedEnd, !>;
 /// The bytes end inside the value.
 pub const ENDS_EARLY: Undecodable = Undecodable::Decode(postcard::DecodeError::Pop(postcard::UnexpectedEnd));
 
-/// Returns whether the type needs an encoding that describes itself.
+/// Returns whether the error means that the type needs a self-describing encoding.
 pub fn needs_descriptions(error: &Undecodable) -> bool {
     use postcard::DeserializerError::{UnsupportedDeserAny, UnsupportedDeserIdent, UnsupportedDeserIgnoredAny};
     matches!(error, UnsupportedDeserAny | UnsupportedDeserIdent | UnsupportedDeserIgnoredAny)
@@ -282,7 +282,7 @@ pub mod fuzzing {
     }
 }
 
-/// Returns whether `bytes` begin with a later version of `mark`, whose last digit is its version.
+/// Returns whether `bytes` begin with a later version of the magic number `mark`, whose last digit is its version.
 pub(crate) fn has_newer_mark(bytes: &[u8], mark: &[u8]) -> bool {
     let Some((version, name)) = mark.split_last() else { return false };
     bytes.strip_prefix(name).and_then(<[u8]>::first).is_some_and(|found| found.is_ascii_digit() && found > version)

@@ -41,8 +41,8 @@ pub struct ConnectionLimit<H> {
     busy: ByClient,
 }
 
-/// Connections by their client, the one with the oldest progress first. A full server searches for a connection with each
-/// request, and a search through thousands would slow it down just then.
+/// Connections by their client, the one with the oldest progress first. A full server must choose a connection to close for each
+/// request. Without this index, it would scan thousands just when it is overloaded.
 #[derive(Debug, Default)]
 struct ByClient {
     clients: BTreeMap<IpAddr, BTreeSet<(Time, ConnectionId)>>,

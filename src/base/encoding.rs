@@ -1,61 +1,58 @@
-//! The encodings of users' values. A value arrives equal, or it is refused with the cause.
+//! Encodes users' values, so that a value arrives equal or is refused with the cause.
+//!
+//! Serde allows types that do not survive their own encoding, and a rolling upgrade lets an older type read what a newer one
+//! has stored. Three checks keep data from being lost silently:
+//!
+//! 1. The sender decodes each value once, and compares the copy with the original (`round_trip`).
+//! 2. The writer of a stored value marks the empty fields that differ from their default (`marks`).
+//! 3. The reader of a stored value refuses a field or variant that its type does not read (`whole`), and logs any other
+//!    change (`changes`).
+//!
+//! A *trial* decodes bytes with the user's type, often after an edit, to learn something that serde does not tell.
 //!
 //! | file | content |
 //! |---|---|
-//! | `walk` `hash` `outline` `layout` | the pieces of a serde value; when two values are equal; when their types are |
-//! | `any_value` | values without their type, so that programs compile the rare checks only once |
-//! | `compact` `described` `cbor` | the two encodings; the items of the second |
-//! | `trial` `unsteady` | the sender decodes each value, and compares; parts that cannot be compared |
-//! | `marks` `whole` | stored values between older and newer types: the writer's part, and the reader's |
-//! | `defaults` | for the writer: defaults that depend on other fields |
-//! | `names` `edits` | for the reader: which texts are names; trials with edited bytes |
-//! | `partners` `census` | for the reader: which element of a list has become which; a second search that needs no pairs |
-//! | `ignored` | for the reader: the values that its decoder skips |
-//! | `changes` `doubts` | for the reader: each change that has passed; its warning |
-//! | `positions` | stored compact values: the names of their positions |
-//! | `earlier` | the fingerprints of a request before its type gained fields |
-//! | `json` `shown` | typed documents; stored values for people |
+//! | `walk` `hash` | visits the parts of a serde value; compares values by a hash |
+//! | `compact` `described` `cbor` | the two encodings, postcard and CBOR; reading CBOR in place |
+//! | `round_trip` `marks` `whole` `changes` | the three checks above |
+//! | `trials` `skipped` | for the reader: decodes edited bytes; records the values that the decoder skips |
+//! | `names` `partners` | for the reader: which texts name fields or variants; which element of a list has become which |
+//! | `type_shape` | stored hashes that tell the versions of a type apart |
+//! | `earlier_versions` | the fingerprints that a request had before its type gained fields |
+//! | `json_check` `cbor_as_json` | what JSON cannot hold of a typed document; stored values shown as JSON |
 
-mod any_value;
 mod cbor;
-mod census;
+#[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
+mod cbor_as_json;
 mod changes;
 mod compact;
-mod defaults;
 mod described;
-mod doubts;
 #[cfg(feature = "replicated_log")]
-mod earlier;
-mod edits;
+mod earlier_versions;
 mod hash;
-mod ignored;
-mod json;
-mod layout;
+mod json_check;
 mod marks;
 mod names;
-mod outline;
 mod partners;
-mod positions;
-#[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
-mod shown;
-mod trial;
-mod unsteady;
+mod round_trip;
+mod skipped;
+mod trials;
+mod type_shape;
 mod walk;
 mod whole;
 
+#[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
+pub(crate) use cbor_as_json::cbor_to_json;
 pub(crate) use compact::from_compact;
 pub(crate) use described::{from_described, to_described};
 #[cfg(feature = "replicated_log")]
-pub use earlier::earlier_fingerprints;
+pub use earlier_versions::earlier_fingerprints;
 pub(crate) use hash::{ValueHash, join};
-pub(crate) use json::check_json;
-pub(crate) use layout::Layout;
+pub(crate) use json_check::check_json;
 pub(crate) use marks::write_marked;
-pub(crate) use outline::outline;
-pub use positions::hash_positions;
-#[cfg(any(feature = "pages", all(feature = "cli", feature = "actors")))]
-pub(crate) use shown::cbor_to_json;
-pub(crate) use trial::{check_head, try_json};
+pub(crate) use round_trip::{check_head, try_json};
+pub use type_shape::hash_positions;
+pub(crate) use type_shape::{Layout, outline};
 pub(crate) use whole::{encode_again, from_unsealed, from_whole};
 
 use compact::CompactWriter;
@@ -145,13 +142,13 @@ impl Encoding {
                 let walkers = (CompactWriter::new(), Hasher::default());
                 let (writer, hasher) = walk::walk(value, walkers).map_err(Refusal::Unencodable)?;
                 let bytes = writer.finish().map_err(Refusal::Unencodable)?;
-                trial::try_compact(value, hasher.finish(), &bytes).map(|()| bytes)
+                round_trip::try_compact(value, hasher.finish(), &bytes).map(|()| bytes)
             }
             Encoding::SelfDescribing => {
                 let walkers = (DescribedWriter::new(), Hasher::default());
                 let (writer, hasher) = walk::walk(value, walkers).map_err(Refusal::Unencodable)?;
                 let bytes = writer.finish();
-                trial::try_described(value, hasher.finish(), &bytes).map(|()| bytes)
+                round_trip::try_described(value, hasher.finish(), &bytes).map(|()| bytes)
             }
         };
         tried.map_err(Refusal::WouldNotArrive)
@@ -185,7 +182,7 @@ pub fn encode_whole<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8
 /// As [`encode_whole`], with only the cause as its error.
 pub(crate) fn to_whole<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, String> {
     let (bytes, hash) = marks::to_marked(value)?;
-    trial::try_described(value, hash, &bytes).map(|()| bytes)
+    round_trip::try_described(value, hash, &bytes).map(|()| bytes)
 }
 
 /// Decodes a [self-describing](Encoding::SelfDescribing) value that will be stored again, such as a state.
@@ -226,8 +223,8 @@ pub fn fingerprint<T: Serialize + ?Sized>(value: &T) -> Result<u64, EncodingErro
 pub fn steady_fingerprint<T: Serialize>(value: &T) -> Result<u64, EncodingError> {
     let first = fingerprint(value)?;
     // Two equal hashes prove little if the nonce is short.
-    if (0..unsteady::WALKS).all(|_| fingerprint(value) == Ok(first)) {
+    if (0..round_trip::WALKS).all(|_| fingerprint(value) == Ok(first)) {
         return Ok(first);
     }
-    unsteady::steady_content(value).map_err(EncodingError::Encode)
+    round_trip::steady_content(value).map_err(EncodingError::Encode)
 }

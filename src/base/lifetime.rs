@@ -30,7 +30,7 @@ pub(crate) fn advance(clock: &mut u64, shown: u64, passed: u64) -> bool {
     is_first
 }
 
-/// Measures on the leader how long the state's clock has shown the same time.
+/// Measures on the leader, with its monotonic clock, how long the state's clock has shown the same time.
 #[derive(Default)]
 pub(crate) struct Stopwatch {
     /// The time that the state's clock shows, and since when; `None` if that is unknown.
@@ -58,7 +58,7 @@ impl Stopwatch {
         self.shown = Some((measured.clock + measured.passed.min(STEP_MAX), measured.at));
     }
 
-    /// The state has not counted the last measurement, or this is unknown.
+    /// Starts a new measurement, because the state has not counted the last one, or its outcome is unknown.
     pub(crate) fn restart(&mut self) {
         self.shown = None;
     }

@@ -56,7 +56,7 @@ impl<K, V> TreeNode<K, V> {
     }
 }
 
-/// Returns the position of the last child whose bound is `before`. The first child's bound is not in order.
+/// Returns the position of the last child for whose bound `before` is true. The first child's bound is ignored.
 fn child_at<K, C>(children: &[(K, C)], before: impl Fn(&K) -> bool) -> usize {
     children.get(1..).map_or(0, |rest| rest.partition_point(|(key, _)| before(key)))
 }
@@ -84,8 +84,8 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
         }
     }
 
-    /// Brings the nodes on the way to these keys into the processor's cache. In a large tree, each step of a search
-    /// waits for the memory. Here, the searches descend side by side, and so wait only once for each level.
+    /// Prefetches the nodes on the paths to these keys. In a large tree, each step of a search is a cache miss. Here, the
+    /// searches descend side by side, so the misses of one level overlap.
     ///
     /// `rank` reads a number from a key without following a pointer. It must not fall while the keys rise.
     pub(crate) fn prefetch(&self, ranks: &[u64], rank: impl Fn(&K) -> u64) {
@@ -254,7 +254,7 @@ fn insert<K: Clone + Ord, V: Clone>(
     }
 }
 
-/// Inserts an entry. A node never gets more room than it needs just before its split.
+/// Inserts an entry. A node's capacity never grows beyond what it needs just before its split.
 fn insert_at<T>(entries: &mut Vec<T>, at: usize, entry: T) {
     if entries.len() == entries.capacity() && 2 * entries.len() >= ENTRIES_MAX {
         entries.reserve_exact((ENTRIES_MAX + 1).saturating_sub(entries.len()));

@@ -1,4 +1,4 @@
-//! Numbers, lists and sentences as the pages write them.
+//! Formats numbers, lists and sentences for messages and web pages, and escapes text for HTML and URLs.
 
 /// Formats a number with commas: `1,284`.
 pub fn number(value: u64) -> String {

@@ -10,8 +10,8 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Interval between two looks for Ctrl-C while a pipe is silent.
-const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+/// How often to check for Ctrl-C while a pipe is silent.
+const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// An open input.
 pub(super) struct InputFile {
@@ -21,7 +21,7 @@ pub(super) struct InputFile {
     /// Reads a regular file of the user, which other programs can change.
     steady: Option<SteadyFile>,
     stops: Option<flume::Receiver<()>>,
-    /// Bytes that were only looked at. They are the next to be read.
+    /// Bytes that were peeked at. The next read returns them first.
     peeked: Vec<u8>,
 }
 
@@ -30,7 +30,7 @@ impl InputFile {
     pub(super) fn open(path: &Path) -> Result<Self, CliError> {
         let open = || {
             let is_standard = path.as_os_str() == "-";
-            // Opening a named pipe would wait for its writer, deaf to Ctrl-C. The first read waits instead.
+            // Opening a named pipe would block until it has a writer, and Ctrl-C could not interrupt that. The first read waits instead.
             let no_wait = rustix::fs::OFlags::NONBLOCK.bits() as i32;
             let mut file = if is_standard {
                 io::stdin().as_fd().try_clone_to_owned()?.into()
@@ -119,8 +119,9 @@ impl InputFile {
     }
 
     fn read_file(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let is_ready =
-            |file: &File| rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(file, PollFlags::IN)], Some(&LOOK)));
+        let is_ready = |file: &File| {
+            rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(file, PollFlags::IN)], Some(&POLL_INTERVAL)))
+        };
         while self.length.is_none() && is_ready(&self.file)? == 0 {
             check(self.stops.as_ref())?;
         }

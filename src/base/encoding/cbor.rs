@@ -18,7 +18,7 @@ pub(super) const NULL: u8 = 0xf6;
 /// Stands for the length of an item that [`END`] closes.
 pub(super) const NO_LENGTH: u8 = 31;
 pub(super) const END: u8 = 0xff;
-/// Above the decoder's limit of 256 levels.
+/// Maximum nesting. It is higher than the decoder's limit of 256 levels, so each decodable value has an [`Item`].
 const DEPTH_MAX: usize = 520;
 
 /// Appends the head of an item: its major type, and its number or length.

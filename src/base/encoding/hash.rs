@@ -1,7 +1,6 @@
 //! Compares values by a hash of all that serde shows of them. Users' types need no `PartialEq`, and NaN equals NaN.
 
-use super::any_value::{AnyValue, walk_any};
-use super::walk::{Group, Leaf, Name, Order, Part, Variant, Walker, walk};
+use super::walk::{AnyValue, Group, Leaf, Name, Order, Part, Variant, Walker, walk, walk_any};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -14,11 +13,11 @@ pub(super) enum Compare {
     /// The content, and also the names of types and the widths of numbers, which tell `untagged` variants apart.
     #[default]
     Types,
-    /// The same, but the order of no list.
+    /// The same, but the order of elements is ignored in all lists.
     TypesInAnyOrder,
 }
 
-/// The hash of a value, and what the value has that an encoding may not carry.
+/// The hash of a value, and the features of the value that an encoding may lose.
 #[derive(Copy, Clone, Default)]
 pub(crate) struct ValueHash {
     compare: Compare,
@@ -90,16 +89,16 @@ impl<const IS_STORED: bool> HashWalker<IS_STORED> {
     }
 
     #[cfg_attr(not(debug_assertions), inline(always))]
-    fn add(&mut self, sort: u8, word: u64) {
+    fn add(&mut self, kind: u8, word: u64) {
         self.0.hash = match IS_STORED {
-            true => join(join(self.0.hash, sort.into()), word),
-            false => fold(self.0.hash ^ join(1, sort.into()) ^ word, FACTOR),
+            true => join(join(self.0.hash, kind.into()), word),
+            false => fold(self.0.hash ^ join(1, kind.into()) ^ word, FACTOR),
         };
     }
 
     #[cfg_attr(not(debug_assertions), inline(always))]
-    fn add_bytes(&mut self, sort: u8, bytes: &[u8]) {
-        self.add(sort, if IS_STORED { of_bytes(bytes) } else { of_bytes_quickly(bytes) });
+    fn add_bytes(&mut self, kind: u8, bytes: &[u8]) {
+        self.add(kind, if IS_STORED { of_bytes(bytes) } else { of_bytes_quickly(bytes) });
     }
 
     #[cfg_attr(not(debug_assertions), inline(always))]
@@ -110,9 +109,9 @@ impl<const IS_STORED: bool> HashWalker<IS_STORED> {
     }
 
     #[cfg_attr(not(debug_assertions), inline(always))]
-    fn add_number(&mut self, sort: u8, size: u128, of_type: u32) {
+    fn add_number(&mut self, kind: u8, size: u128, of_type: u32) {
         self.add_type(of_type.into());
-        self.add(sort, size as u64);
+        self.add(kind, size as u64);
         if size >> 64 != 0 {
             self.add(b'^', (size >> 64) as u64);
         }
@@ -125,9 +124,9 @@ impl<const IS_STORED: bool> HashWalker<IS_STORED> {
     }
 
     #[cfg_attr(not(debug_assertions), inline(always))]
-    fn add_variant(&mut self, sort: u8, variant: Variant) {
+    fn add_variant(&mut self, kind: u8, variant: Variant) {
         self.add_type(of_text(variant.of) ^ u64::from(variant.index));
-        self.add(sort, of_text(variant.name));
+        self.add(kind, of_text(variant.name));
     }
 }
 

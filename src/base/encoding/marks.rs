@@ -5,17 +5,19 @@
 //! without the field, and marks the field if that makes a difference. A variant such as `Limit(0)` looks like a struct with
 //! an empty field, so it always gets the mark.
 //!
-//! A *case* is a type, a field and an empty value. Each case is tried once by itself. Where a default depends on other
-//! fields, [`defaults`](super::defaults) corrects the result.
+//! A *case* is a type, a field and an empty value. Each case is tried once, and the result is cached.
+//!
+//! That is not enough if a type computes a default from other fields, or from which fields are present. So each value is also
+//! decoded without all its presumed defaults. An older type may know some of these fields, so each is also left out alone. That
+//! takes many decodings, and is done once for each *pattern*: the empty fields that the structs of a value have together.
 
 use super::cbor::{is_empty, mark, seal, with_entries};
-use super::defaults::needed;
 use super::described::DescribedWriter;
 use super::hash::{Hasher, ValueHash, join, of_bytes, of_text};
-use super::trial::{Probe, probe, try_described};
-use super::unsteady::{SteadyProbe, steady_probe};
+use super::round_trip::{Probe, SteadyProbe, probe, steady_probe, try_described};
 use super::walk::{Group, Leaf, Name, Part, Walker, walk};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
@@ -26,16 +28,21 @@ use std::sync::{Arc, PoisonError, RwLock};
 const CASES_MAX: usize = 4096;
 /// The trials of a larger value use only a few elements of each collection.
 const SAMPLE_BYTES: usize = 256 << 10;
-/// A larger snapshot relies on the trials of its cases, because decoding it needs the memory of a second state.
+/// A larger snapshot is not decoded as a whole, because that needs the memory of a second state. It relies on the cached cases.
 const CONFIRMED_BYTES_MAX: usize = 64 << 20;
 const BUFFER_BYTES: usize = 64 << 10;
+/// The cases of each stored type, shared by all threads. Names of types are not unique, so the key is the address of
+/// the type's probe. No user's code runs under the lock.
+static KNOWN_CASES: RwLock<BTreeMap<usize, Cases>> = RwLock::new(BTreeMap::new());
+/// Maximum number of patterns in a program, and of the bytes that the trials of one pattern decode. Beyond these, the
+/// fields are only left out together.
+const PATTERNS_MAX: usize = 16_384;
+const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// The patterns that have passed. No user's code runs under the lock.
+static PASSED_PATTERNS: RwLock<BTreeSet<u64>> = RwLock::new(BTreeSet::new());
 
 /// For each case, whether the field has its default.
 type Cases = Arc<BTreeMap<u64, bool>>;
-
-/// The cases of each stored type, shared by all threads. Names of types are not unique, so the key is the address of
-/// the type's probe. No user's code runs under the lock.
-static KNOWN: RwLock<BTreeMap<usize, Cases>> = RwLock::new(BTreeMap::new());
 
 /// Encodes a value with marks and a seal. The caller checks that the value is read back.
 pub(super) fn to_marked<T: Serialize + DeserializeOwned>(value: &T) -> Result<(Vec<u8>, ValueHash), String> {
@@ -72,7 +79,7 @@ fn cases_of_snapshot<T: Serialize + DeserializeOwned>(value: &T) -> Result<Cases
     Ok(own.flatten().unwrap_or(cases))
 }
 
-/// Returns other cases for this one value, if it needs a field that was the default in another value.
+/// Returns corrected cases for this value alone, if it needs an empty field that was the default in an earlier value.
 fn corrected<T>(value: &T, hash: ValueHash, bytes: usize, cases: &Cases, met: &BTreeSet<u64>) -> Option<Cases>
 where
     T: Serialize + DeserializeOwned,
@@ -94,13 +101,13 @@ fn corrected_by(
 ) -> Option<Cases> {
     let defaults = Vec::from_iter(met.iter().copied().filter(|case| cases.get(case) == Some(&true)));
     let pattern = met.iter().copied().fold(probe as usize as u64, join);
-    let needed = needed(&defaults, pattern, bytes, arrives_without);
+    let needed = needed_defaults(&defaults, pattern, bytes, arrives_without);
     let marked = needed.iter().map(|case| (*case, false));
     (!needed.is_empty()).then(|| Arc::new(BTreeMap::clone(cases).into_iter().chain(marked).collect()))
 }
 
 fn known(probe: Probe) -> Cases {
-    KNOWN.read().unwrap_or_else(PoisonError::into_inner).get(&(probe as usize)).cloned().unwrap_or_default()
+    KNOWN_CASES.read().unwrap_or_else(PoisonError::into_inner).get(&(probe as usize)).cloned().unwrap_or_default()
 }
 
 /// Decides the cases that `first` has met in `value`, and returns all cases of the type.
@@ -123,7 +130,7 @@ fn learn_by(
     for is_thin in [true, false].into_iter().skip(usize::from(!may_thin)) {
         let sample = walk(Marker::new(first.cases.clone(), Goal::Sample { is_thin }))?;
         if let Some(new) = sample.try_cases(probe, steady_probe) {
-            let mut known = KNOWN.write().unwrap_or_else(PoisonError::into_inner);
+            let mut known = KNOWN_CASES.write().unwrap_or_else(PoisonError::into_inner);
             let cases = known.entry(probe as usize).or_default();
             Arc::make_mut(cases).extend(new);
             return Ok(cases.clone());
@@ -132,10 +139,11 @@ fn learn_by(
     Ok(first.cases)
 }
 
+/// What a [`Marker`] writes.
 enum Goal<'o> {
     Bytes,
     Stream(&'o mut dyn io::Write),
-    /// Bytes for trials. A thin collection keeps its first element, and those with a new case.
+    /// Bytes for trials. With `is_thin`, each collection keeps only its first element, and those with a new case.
     Sample {
         is_thin: bool,
     },
@@ -143,6 +151,7 @@ enum Goal<'o> {
     Without(&'o [u64]),
 }
 
+/// The walker that writes CBOR with marks, and collects the cases that it meets.
 pub(super) struct Marker<'o> {
     writer: DescribedWriter,
     goal: Goal<'o>,
@@ -228,8 +237,8 @@ impl<'o> Marker<'o> {
     }
 
     /// Marks the entry that has just ended, if it is empty and may not be its field's default.
-    fn judge(&mut self, place: &mut Place, type_name: Name) {
-        // Bytes are flushed behind a part, and a value with a part is not empty.
+    fn mark_field(&mut self, place: &mut Place, type_name: Name) {
+        // An entry that is partly flushed is not empty: the writer flushes only after a part, and an empty value has no parts.
         let Some(entry_start) = place.entry_start.checked_sub(self.flushed) else { return };
         let out = self.writer.out();
         let value = &out[place.value_start - self.flushed..];
@@ -261,7 +270,7 @@ impl<'o> Marker<'o> {
     }
 
     /// Marks the variant that has just ended, if its content is empty.
-    fn judge_variant(&mut self, place: &Place) {
+    fn mark_variant(&mut self, place: &Place) {
         let Some(start) = place.start.checked_sub(self.flushed) else { return };
         let out: &mut Vec<u8> = self.writer.out();
         // A CBOR tag passes as a variant, but has no name.
@@ -344,11 +353,11 @@ impl Walker for Marker<'_> {
     fn after(&mut self, place: &mut Place, part: Part) {
         match (part, place.group) {
             (Part::Key, _) => return,
-            (_, Group::Struct(name, _)) => self.judge(place, name),
+            (_, Group::Struct(name, _)) => self.mark_field(place, name),
             // A type with `flatten` is a map without a length.
-            (_, Group::Map(None)) => self.judge(place, ""),
+            (_, Group::Map(None)) => self.mark_field(place, ""),
             // A user's own `Serialize` may write a struct as a map. Keys may be data too, so they get no trials.
-            (_, Group::Map(_)) if self.is_some => self.judge(&mut Place { field: None, ..*place }, ""),
+            (_, Group::Map(_)) if self.is_some => self.mark_field(&mut Place { field: None, ..*place }, ""),
             _ => {}
         }
         let counts = matches!(part, Part::Field(_)) || place.entries == 0 || self.label.is_some();
@@ -373,11 +382,47 @@ impl Walker for Marker<'_> {
         }
         self.writer.close(place.needs_end);
         if let (Group::Variant(_), Goal::Bytes | Goal::Stream(_)) = (place.group, &self.goal) {
-            self.judge_variant(&place);
+            self.mark_variant(&place);
         }
     }
 
     fn skipped(&mut self, place: &mut Place, name: Name) {
         place.variant = join(place.variant, of_text(name));
+    }
+}
+
+/// Returns whether the value is read back without the fields of these [cases](super::marks), which are sorted.
+type ArrivesWithout<'a> = &'a dyn Fn(&[u64]) -> bool;
+
+/// Returns those of the sorted cases `defaults` without which the value is not read back. `bytes` is its encoded length.
+fn needed_defaults(defaults: &[u64], pattern: u64, bytes: usize, arrives_without: ArrivesWithout<'_>) -> Vec<u64> {
+    let mut needed = Vec::new();
+    if defaults.len() > 1 && defaults.len() * bytes <= PATTERN_BYTES_MAX && is_untried_pattern(pattern) {
+        needed.extend(defaults.iter().filter(|case| !arrives_without(&[**case])));
+        if needed.is_empty() {
+            PASSED_PATTERNS.write().unwrap_or_else(PoisonError::into_inner).insert(pattern);
+        }
+    }
+    let others = Vec::from_iter(defaults.iter().copied().filter(|case| !needed.contains(case)));
+    bisect(&others, &mut Vec::new(), &mut needed, arrives_without);
+    // A value that changes even with all its fields proves nothing about them.
+    if needed.is_empty() || arrives_without(&[]) { needed } else { Vec::new() }
+}
+
+fn is_untried_pattern(pattern: u64) -> bool {
+    let passed = PASSED_PATTERNS.read().unwrap_or_else(PoisonError::into_inner);
+    passed.len() < PATTERNS_MAX && !passed.contains(&pattern)
+}
+
+/// Adds each of the `cases` to one of the two lists. All `harmless` ones can be left out together.
+fn bisect(cases: &[u64], harmless: &mut Vec<u64>, needed: &mut Vec<u64>, arrives_without: ArrivesWithout<'_>) {
+    harmless.extend(cases);
+    if cases.is_empty() || arrives_without(harmless) {
+        return;
+    }
+    harmless.truncate(harmless.len() - cases.len());
+    match cases.split_at(cases.len() / 2) {
+        ([], one) => needed.extend(one),
+        (first, second) => [first, second].into_iter().for_each(|half| bisect(half, harmless, needed, arrives_without)),
     }
 }

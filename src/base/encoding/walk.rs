@@ -1,7 +1,10 @@
 //! Walks through a serde value. Encoders, hashes and checks are [`Walker`]s, so they all see the same value.
 //!
-//! Optimised builds inline each step into the user's `Serialize`, where the sort of a piece and the hashes of its names
-//! are constants. Debug builds do not, because their stack frames would grow.
+//! Optimised builds inline each step of [`walk`] into the user's `Serialize`, where the kind of each part and the hashes of its
+//! names are constants. Debug builds do not, because their stack frames would grow.
+//!
+//! A program therefore compiles a type's `Serialize` once for each walker. To keep builds short, the checks that seldom run use
+//! [`walk_any`] instead: all its walkers share one copy, and the code around them is compiled only in this crate.
 
 use serde::de::value::Error;
 use serde::ser::{self, Serialize, Serializer};
@@ -37,7 +40,7 @@ pub(super) struct Variant {
     pub(super) name: Name,
 }
 
-/// A value with content. The first three wrap one value; the others have [`Part`]s, and tell their number.
+/// A value that contains others. The first three variants wrap one value; the others have [`Part`]s, and carry their number.
 #[derive(Copy, Clone)]
 pub(super) enum Group {
     Some,
@@ -82,7 +85,7 @@ pub(super) trait Walker {
     fn skipped(&mut self, _: &mut Self::Open, _: Name) {}
 }
 
-/// Leads `walker` through `value`. The error is that of the value's `Serialize`.
+/// Shows all parts of `value` to `walker`. The error is that of the value's `Serialize`.
 #[cfg_attr(not(debug_assertions), inline(always))]
 pub(super) fn walk<T: Serialize + ?Sized, W: Walker>(value: &T, mut walker: W) -> Result<W, String> {
     enter(value, &mut walker).map_err(|error| error.to_string())?;
@@ -369,4 +372,96 @@ parts! {
     SerializeMap: serialize_key() => Part::Key, serialize_value() => Part::Value;
     SerializeStruct: serialize_field(name) => Part::Field(name) => skip_field;
     SerializeStructVariant: serialize_field(name) => Part::Field(name) => skip_field;
+}
+
+/// A user's value with its type erased.
+pub(super) trait AnyValue {
+    fn accept(&self, walker: &mut dyn AnyWalker) -> Result<(), String>;
+}
+
+impl<T: Serialize> AnyValue for T {
+    fn accept(&self, walker: &mut dyn AnyWalker) -> Result<(), String> {
+        walk(self, walker).map(drop)
+    }
+}
+
+/// Gives a new copy of a value, or `None` if its type rejects the bytes.
+pub(super) type Decode<'a> = &'a dyn Fn() -> Option<Box<dyn AnyValue + 'a>>;
+
+/// As [`walk`], with one dynamic call for each piece.
+pub(super) fn walk_any<W: Walker>(value: &dyn AnyValue, walker: W) -> Result<W, String> {
+    const { assert!(!W::IS_HUMAN_READABLE, "the value sees only the shared walker") };
+    let mut stacked = Stacked { walker, open: Vec::new() };
+    value.accept(&mut stacked)?;
+    Ok(stacked.walker)
+}
+
+/// A [`Walker`] that names its open groups by their depth.
+pub(super) trait AnyWalker {
+    fn leaf(&mut self, leaf: Leaf<'_>);
+    fn open(&mut self, group: Group, owner: Name) -> usize;
+    fn step(&mut self, depth: usize, step: Step);
+}
+
+/// What happens in an open group.
+pub(super) enum Step {
+    Before(Part),
+    After(Part),
+    Skipped(Name),
+    Close,
+}
+
+struct Stacked<W: Walker> {
+    walker: W,
+    open: Vec<W::Open>,
+}
+
+impl<W: Walker> AnyWalker for Stacked<W> {
+    fn leaf(&mut self, leaf: Leaf<'_>) {
+        self.walker.leaf(leaf);
+    }
+
+    fn open(&mut self, group: Group, owner: Name) -> usize {
+        self.open.push(self.walker.open(group, owner));
+        self.open.len() - 1
+    }
+
+    fn step(&mut self, depth: usize, step: Step) {
+        // A `Serialize` may go on after the failure of a part, which leaves that part's groups open.
+        self.open.truncate(depth + 1);
+        match step {
+            Step::Before(part) => self.walker.before(&mut self.open[depth], part),
+            Step::After(part) => self.walker.after(&mut self.open[depth], part),
+            Step::Skipped(name) => self.walker.skipped(&mut self.open[depth], name),
+            Step::Close => self.walker.close(self.open.remove(depth)),
+        }
+    }
+}
+
+impl Walker for &mut dyn AnyWalker {
+    type Open = usize;
+
+    fn leaf(&mut self, leaf: Leaf<'_>) {
+        AnyWalker::leaf(*self, leaf);
+    }
+
+    fn open(&mut self, group: Group, owner: Name) -> usize {
+        AnyWalker::open(*self, group, owner)
+    }
+
+    fn before(&mut self, depth: &mut usize, part: Part) {
+        self.step(*depth, Step::Before(part));
+    }
+
+    fn after(&mut self, depth: &mut usize, part: Part) {
+        self.step(*depth, Step::After(part));
+    }
+
+    fn close(&mut self, depth: usize) {
+        self.step(depth, Step::Close);
+    }
+
+    fn skipped(&mut self, depth: &mut usize, name: Name) {
+        self.step(*depth, Step::Skipped(name));
+    }
 }

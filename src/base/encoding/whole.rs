@@ -1,28 +1,37 @@
-//! Decodes a stored value, unless the type would drop a part of it.
+//! Decodes a stored value, unless the type would drop a field or a variant without reading it.
 //!
-//! The value is encoded again. A part that is missing then may only have another name now. So the type gets the bytes
-//! with nonsense in that place: if it does not notice, it does not read the part. Watching the decoder is not enough,
-//! because serde reads everything into a buffer for `flatten`, `tag` and `untagged`.
+//! The stored value (`sent`) is decoded, and encoded again (`kept`). A part that `kept` lacks may only have been renamed. To find
+//! out, the type gets the stored bytes with nonsense in that place: if it does not notice, it does not read the part. Watching
+//! the decoder is not enough, because serde reads everything into a buffer for `flatten`, `tag` and `untagged`.
 //!
-//! A part may also come back as another value. Without a [`seal`], the writer's own type may have done that, and the
-//! value must still open. With a seal, a part that comes back empty gets the same trial. Any other change is the work of
-//! the user's code, and is only logged.
+//! A part may also come back as another value. Without a [`seal`], the writer's own type may have done that, and the value must
+//! still open. With a seal, a part that comes back empty gets the same trial. Any other change is the work of the user's code,
+//! and is only [logged](super::changes).
+//!
+//! Two searches run, because the first can be misled:
+//!
+//! 1. [`PairedSearch`] compares each part of `sent` with the part of `kept` that it has probably become.
+//! 2. [`NameSearch`] pairs nothing, so a wrong pair cannot hide a loss. A name that is rarer in `kept` was dropped, renamed or
+//!    pruned somewhere. It was dropped where the decoder has [skipped](super::skipped) its value. For the parts that serde
+//!    buffers, each *site* with that name gets a trial. A site is the whole path to a field, as far as the bytes show it.
 
-use super::any_value::{AnyValue, walk_any};
-use super::cbor::{END, Item, LIST, MAP, NO_LENGTH, TAG, TEXT, is_empty, is_sealed, seal};
-use super::census::check_names;
-use super::changes::changed_fields;
+use super::cbor::{END, Item, LIST, MAP, NO_LENGTH, TAG, TEXT, is_empty, is_sealed, seal, with_entries};
+use super::changes::{changed_fields, warn_once};
 use super::described::{DescribedWriter, from_described, to_described};
-use super::doubts;
-use super::edits::{Edit, NO_NAME, NONSENSE, OTHER_NAME, Outcome, Path, TRIALS_MAX, Trials};
 use super::hash::join;
-use super::ignored::{SkippedValues, skipped_values};
 use super::names::Names;
 use super::partners::{partners, survivors};
-use serde::{Serialize, de::DeserializeOwned};
+use super::skipped::{SkippedValues, skipped_values};
+use super::trials::{Edit, NO_NAME, NONSENSE, OTHER_NAME, Outcome, Path, TRIALS_MAX, TUPLE_MAX, Trials};
+use super::walk::{AnyValue, walk_any};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module. The error is the cause.
+/// Maximum number of differently shaped pruned parts that are examined. Each costs a decoding.
+const PRUNED_KINDS_MAX: usize = 32;
+
+/// Decodes a stored value. The error names the part that the type does not read.
 pub(crate) fn from_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     decode(bytes, is_sealed(bytes))
 }
@@ -46,7 +55,7 @@ fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8], is_sealed: bool) -> Res
     let again = encode_again(&value, bytes)?;
     if again != bytes {
         let changed = find_loss(&value, (bytes, &again), is_sealed, &|| Trials::new::<T>(bytes), skipped_values::<T>)?;
-        doubts::report(std::any::type_name::<T>(), changed);
+        warn_once(std::any::type_name::<T>(), changed);
     }
     Ok(value)
 }
@@ -65,7 +74,7 @@ fn find_loss<'a>(
     }
     let mut names = walk_any(value, Names::default())?;
     names.count_losses(sent, kept);
-    let mut search = Search { is_sealed, names, trials: trials(), pruned: BTreeSet::new() };
+    let mut search = PairedSearch { is_sealed, names, trials: trials(), pruned: BTreeSet::new() };
     search.compare(sent, Some(kept), Path::default())?;
     if search.replaces(sent, Some(kept), Path::default())? {
         return Err("this program would replace the value, which it does not read".into());
@@ -77,8 +86,8 @@ fn find_loss<'a>(
 
 type Entry<'a> = (Item<'a>, Item<'a>);
 
-/// Looks for a part of a stored value that the type does not read.
-struct Search<'a> {
+/// Looks for an unread part by comparing each stored part with its probable partner.
+struct PairedSearch<'a> {
     is_sealed: bool,
     names: Names,
     trials: Trials<'a>,
@@ -86,7 +95,7 @@ struct Search<'a> {
     pruned: BTreeSet<usize>,
 }
 
-impl Search<'_> {
+impl PairedSearch<'_> {
     /// `kept` is what the type has probably made of `sent`. In a set or under a changed key, it may be wrong or unknown.
     fn compare(&mut self, sent: Item<'_>, kept: Option<Item<'_>>, path: Path) -> Result<(), String> {
         if let Some(kept) = kept.filter(|_| self.is_sealed) {
@@ -113,7 +122,7 @@ impl Search<'_> {
             return Ok(());
         };
         let new: Item<'_> = kept.lone_entry().map_or(kept, |(key, _)| key);
-        // A struct may have a wrong partner, but it takes no text.
+        // `sent` may be a struct that was paired wrongly. Unlike a lenient enum, a struct rejects a text in its place.
         if self.names.has_variant(new) && new.hash() != name.hash() && !self.reads(sent, path.then(name.hash()))? {
             self.must_read("variant", name, path, name, NO_NAME)?;
         }
@@ -255,10 +264,11 @@ impl Search<'_> {
         if let Some((_, renamed)) = reader.is_some().then(|| new().find(&mut is_alias)).flatten() {
             return Ok(Some(renamed));
         }
-        // The size of a state must not decide whether it opens. The comparison at the end still names this field.
+        // A large state has few spare trials, but its size must not decide whether it opens. So without trials, the field counts
+        // as removed. The final comparison still logs it.
         let is_untried: bool = has_fields && !(self.trials.can_find_readers() && self.trials.has_spare());
         // An `untagged` enum hides serde's error. But a field that can stand beside the stored ones is none of them.
-        let mut is_new = |(other, value): Entry<'_>| self.trials.takes_beside(path, map, [other, value]);
+        let mut is_new = |(other, value): Entry<'_>| self.trials.ignores_added_entry(path, map, [other, value]);
         if guess.is_some_and(|guess| guess.hash() != value.hash())
             && (reader.is_some() || is_untried || has_fields && alike().all(&mut is_new))
             && matches!(self.trials.without(path, map, [key, value])?, Outcome::Same | Outcome::SameWhereSteady)
@@ -291,7 +301,9 @@ impl Search<'_> {
             match self.trials.compare(path.then(0), Edit::TwoNames, key, [NO_NAME, OTHER_NAME])? {
                 Outcome::Other => return Ok(()),
                 // Encrypted keys hide their difference.
-                Outcome::SameWhereSteady if self.trials.parts_keys(path.then(0), map, [key, value])? => return Ok(()),
+                Outcome::SameWhereSteady if self.trials.keeps_keys_apart(path.then(0), map, [key, value])? => {
+                    return Ok(());
+                }
                 _ => {}
             }
         }
@@ -361,4 +373,162 @@ fn only_dropped<'a>(sent: Item<'a>, kept: Item<'_>) -> Option<Vec<Item<'a>>> {
         }
     }
     unclaimed.values().all(|count| *count == 0).then_some(dropped)
+}
+
+/// Fails if the type does not read a filled field or a variant of `sent`. The error is the cause.
+/// `pruned` has the positions of the parts that their collections drop.
+fn check_names(
+    (sent, kept): (Item<'_>, Item<'_>),
+    is_sealed: bool,
+    (names, pruned): (&Names, &BTreeSet<usize>),
+    trials: Trials<'_>,
+    skipped_values: fn(&[u8]) -> Result<SkippedValues, String>,
+) -> Result<(), String> {
+    let rarer = rarer_texts(sent, kept);
+    if rarer.is_empty() {
+        return Ok(());
+    }
+    let skipped = skipped_values(sent.bytes())?;
+    // A struct also skips its tag, and a field that it computes. It writes these again, and skips them again.
+    let again =
+        if skipped.is_empty() { SkippedValues::new() } else { skipped_values(kept.bytes()).unwrap_or_default() };
+    let rewritten =
+        BTreeSet::from_iter(kept.texts().filter_map(|key| Some((again.get(&key.range().end)?, key.hash()))));
+    for key in sent.texts().filter(|key| rarer.contains(&key.hash())) {
+        let Some((owner, value)) = skipped.get(&key.range().end).and_then(|it| Some((it, key.next()?))) else {
+            continue;
+        };
+        let is_tag = !owner.0.is_empty() && value.text() == Some(owner.0);
+        if is_filled(key, value) && !is_tag && !rewritten.contains(&(owner, key.hash())) {
+            return Err(unknown_field(key));
+        }
+    }
+    let is_watched = |map: Item<'_>| {
+        let (at, entry) =
+            (map.parts().next().map_or(map.range().end, |it| it.range().start), [NO_NAME, NONSENSE].concat());
+        let longer = with_entries(sent.bytes(), map.range().start, at..at, &entry, 1);
+        std::panic::catch_unwind(|| skipped_values(&longer)).is_ok_and(|it| it.is_ok_and(|it| it.len() > skipped.len()))
+    };
+    let pruned = Pruned { starts: pruned, is_inside: false, is_watched: &is_watched, kinds: BTreeMap::new() };
+    NameSearch { is_sealed, rarer, skipped: &skipped, names, pruned, trials }.visit(sent, 0)
+}
+
+fn is_filled(key: Item<'_>, value: Item<'_>) -> bool {
+    key.is_marked() || !is_empty(value.bytes())
+}
+
+fn unknown_field(key: Item<'_>) -> String {
+    format!("this program does not know the field `{}`", key.shown())
+}
+
+fn rarer_texts(sent: Item<'_>, kept: Item<'_>) -> BTreeSet<u64> {
+    let [sent, kept] =
+        [sent.texts().map(Item::hash).collect(), kept.texts().map(Item::hash).collect()].map(|mut all: Vec<u64>| {
+            all.sort_unstable();
+            all
+        });
+    let has_fewer =
+        |equal: &&[u64]| kept.get(kept.partition_point(|it| *it < equal[0]) + equal.len() - 1) != equal.first();
+    sent.chunk_by(u64::eq).filter(has_fewer).map(|equal| equal[0]).collect()
+}
+
+/// The parts that their collections read and then drop, such as expired entries. An edit inside them never changes the result,
+/// so a trial would wrongly report a field that accepts any value as unread.
+struct Pruned<'a> {
+    starts: &'a BTreeSet<usize>,
+    /// Whether the present item is such a part, or inside one.
+    is_inside: bool,
+    /// Whether the decoder would show an unknown field of this map.
+    is_watched: &'a dyn Fn(Item<'_>) -> bool,
+    /// The results of that, by the hash of the map's keys.
+    kinds: BTreeMap<u64, bool>,
+}
+
+impl Pruned<'_> {
+    /// Returns whether the fields of `map` get no trials. An unknown field of the part itself may be what keeps it alive.
+    fn exempts(&mut self, map: Item<'_>) -> bool {
+        if !self.starts.contains(&map.range().start) {
+            return self.is_inside;
+        }
+        // Each index of a short list has its own site, so the keys stand for the type here.
+        let kind = map.entries().map(|(key, _)| key.hash()).fold(0, join);
+        if self.kinds.len() < PRUNED_KINDS_MAX {
+            self.kinds.entry(kind).or_insert_with(|| (self.is_watched)(map));
+        }
+        self.kinds.get(&kind) == Some(&true)
+    }
+}
+
+/// Looks for unread fields and variants by the names that have become rarer.
+struct NameSearch<'a> {
+    is_sealed: bool,
+    rarer: BTreeSet<u64>,
+    /// The values that the decoder skips. [`check_names`] has dealt with them.
+    skipped: &'a SkippedValues,
+    names: &'a Names,
+    pruned: Pruned<'a>,
+    trials: Trials<'a>,
+}
+
+impl NameSearch<'_> {
+    fn visit(&mut self, item: Item<'_>, site: u64) -> Result<(), String> {
+        let outer = self.pruned.is_inside;
+        self.pruned.is_inside |= self.pruned.starts.contains(&item.range().start);
+        let result = match item.major() {
+            // A recursive type has any number of sites.
+            _ if !self.trials.has_spare() => Ok(()),
+            LIST | TAG => {
+                let may_be_tuple = item.parts().nth(TUPLE_MAX).is_none();
+                (1..)
+                    .zip(item.parts())
+                    .try_for_each(|(at, part)| self.visit(part, join(site, if may_be_tuple { at } else { 0 })))
+            }
+            MAP => self.visit_map(item, site),
+            TEXT if self.is_sealed && self.rarer.contains(&item.hash()) => self.visit_text(item, site),
+            _ => Ok(()),
+        };
+        self.pruned.is_inside = outer;
+        result
+    }
+
+    /// Fails for a variant that `#[serde(other)]` has taken.
+    fn visit_text(&mut self, text: Item<'_>, site: u64) -> Result<(), String> {
+        let path = Path::default().then(site);
+        if self.trials.is_open_enum(path, text)?
+            && !self.trials.replace(path, Edit::Name(text.hash()), text, NO_NAME)?.is_noticed()
+        {
+            return Err(format!("this program does not know the variant `{}`", text.shown()));
+        }
+        Ok(())
+    }
+
+    fn visit_map(&mut self, map: Item<'_>, site: u64) -> Result<(), String> {
+        let entries = Vec::from_iter(map.entries());
+        // The known fields tell untagged variants apart.
+        let known = entries.iter().filter(|(key, _)| self.names.has(*key)).map(|(key, _)| key.hash());
+        let site = join(known.fold(site, join), self.names.sort_of(&entries).1.unwrap_or(0));
+        let (is_lone, is_exempt) = (entries.len() == 1, self.pruned.exempts(map));
+        for (key, value) in entries {
+            if self.skipped.contains_key(&value.range().start) {
+                continue;
+            }
+            let is_rarer = key.major() == TEXT && self.rarer.contains(&key.hash());
+            let path = Path::default().then(site);
+            // A struct ignores one more entry. A collection or an enum does not.
+            let is_field = is_rarer
+                && !is_exempt
+                && is_filled(key, value)
+                && !self.trials.one_more_entry(path, map, key)?.is_noticed();
+            if is_field && !self.trials.replace(path, Edit::Name(key.hash()), value, NONSENSE)?.is_noticed() {
+                return Err(unknown_field(key));
+            }
+            // The only key of a map may be the alias of a variant.
+            let is_name = is_field || self.names.has(key) || is_rarer && is_lone;
+            if key.major() != TEXT {
+                self.visit(key, join(site, 1))?;
+            }
+            self.visit(value, join(site, if is_name { key.hash() } else { 0 }))?;
+        }
+        Ok(())
+    }
 }

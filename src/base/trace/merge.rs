@@ -4,7 +4,7 @@
 //! All other records are ordered by time. Across machines, this order is only as accurate as the clocks, so no checker
 //! relies on it.
 
-use super::pairs::{match_arrivals, match_deliveries};
+use super::causes::{match_arrivals, match_deliveries};
 use super::{TimeBase, Trace, TraceEnd, TraceEvent, TraceHeader, TraceRecord};
 use crate::base::id::{Incarnation, NodeId};
 use std::cmp::Reverse;
@@ -50,7 +50,7 @@ pub fn merge(traces: Vec<Trace>) -> Result<Trace, String> {
     Ok(Trace { header, records, tail })
 }
 
-/// The marks where the recording of a live trace breaks off: one for each node, because the trace may be a merged one.
+/// Returns the [`TraceEvent::Cut`] records for a trace without a footer: one for each node, because the trace may be a merged one.
 fn cut(trace: &Trace) -> Vec<TraceRecord> {
     let Some(last) = trace.records.last().filter(|_| trace.tail != TraceEnd::Finished) else { return Vec::new() };
     let starts = trace.records.iter().filter(|record| matches!(record.what, TraceEvent::Started { .. }));
@@ -58,6 +58,7 @@ fn cut(trace: &Trace) -> Vec<TraceRecord> {
     newest.into_values().map(|incarnation| TraceRecord { at: last.at, incarnation, what: TraceEvent::Cut }).collect()
 }
 
+/// Merges the streams by time, but holds each record back until its cause has been emitted.
 fn interleaved(streams: Vec<Vec<TraceRecord>>) -> Vec<TraceRecord> {
     let ends: Vec<usize> = streams
         .iter()

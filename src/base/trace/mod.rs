@@ -18,25 +18,22 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `record` | what can be recorded |
-//! | `body` | messages' bytes as short texts |
-//! | `writer`, `reader` | the file |
-//! | `pairs` | matches deliveries to broadcasts, and received frames to sent frames |
+//! | `record` | what can be recorded; messages as short texts |
+//! | `file` | writes and reads the format above |
+//! | `causes` | matches deliveries to broadcasts, and received frames to sent frames |
 //! | `merge` | several nodes' traces as one |
 //!
 //! The simulator's own trace ([`crate::sim::SimTrace`]) holds typed events in
 //! memory; [`crate::sim::recorded`] turns one into the other.
 
-mod body;
+mod causes;
+mod file;
 mod merge;
-mod pairs;
-mod reader;
 mod record;
-mod writer;
 
-pub use body::text;
+pub use causes::{match_arrivals, match_deliveries};
+pub use file::{LINE_BYTES_MAX, RECORDS_MAX, Trace, TraceEnd, TraceError, TraceReader, Writer};
 pub use merge::merge;
-pub use pairs::{match_arrivals, match_deliveries};
-pub use reader::{LINE_BYTES_MAX, RECORDS_MAX, Trace, TraceEnd, TraceError, TraceReader};
-pub use record::{FrameId, TimeBase, TraceEndReason, TraceEvent, TraceHeader, TraceLane, TraceRecord, TraceTimestamps};
-pub use writer::Writer;
+pub use record::{
+    FrameId, TimeBase, TraceEndReason, TraceEvent, TraceHeader, TraceLane, TraceRecord, TraceTimestamps, text,
+};

@@ -1,4 +1,14 @@
 //! Imports documents from a JSON file, also from the files of `mongoexport`, or from a table.
+//!
+//! The whole input is checked before the first write, unless it is JSON from a pipe. The documents then go to the store in atomic
+//! batches, each with an idempotency key. If a batch fails, the error says from which position, and with which key, to continue.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `reader` `extended_json` | reads JSON documents one at a time; converts MongoDB's types |
+//! | `table` | reads CSV and TSV |
+//! | `digits` | whether a number loses digits as a double |
+//! | `replacements` `stored_types` | for the report: what `--upsert` replaces; columns whose type differs from the stored one |
 
 mod digits;
 mod extended_json;
@@ -10,7 +20,7 @@ mod table;
 pub(super) use extended_json::Conversions;
 #[cfg(feature = "lab")]
 pub use table::read_for_fuzzing;
-pub(super) use table::{read_plainly, steps};
+pub(super) use table::read_plainly;
 
 use super::differences::shortened;
 use super::idempotency::KeyUntil;
@@ -252,7 +262,7 @@ impl Source {
         let table = Table::survey(decoded(&mut first_pass, args.encoding), layout, options)?;
         let left = u64::MAX - first_pass.limit();
         input.rewind().map_err(unreadable)?;
-        let input = Box::new(Surveyed { input, left });
+        let input = Box::new(SecondPass { input, left });
         Ok(Source::Table(Box::new(TableReader::new(counted(input), table, args.from.line))))
     }
 
@@ -307,12 +317,12 @@ fn check_json(mut reader: DocumentReader<impl Read>, may_repeat_ids: bool) -> Re
 }
 
 /// The second pass over a table. It fails at bytes that the first pass has not checked.
-struct Surveyed {
+struct SecondPass {
     input: InputFile,
     left: u64,
 }
 
-impl Read for Surveyed {
+impl Read for SecondPass {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.input.read(buffer)?;
         let grown = || io::Error::other("the table has grown since its check: wait for its writer, or import a copy");
@@ -330,9 +340,9 @@ fn first_character(head: &[u8]) -> Option<u8> {
 struct Import<'a> {
     args: &'a ImportArgs,
     terminal: &'a Terminal,
-    /// See [`open`].
+    /// `None` in a dry run that would create the collection.
     client: Option<&'a mut HttpClient>,
-    /// The key of the next batch, if that batch may be imported already.
+    /// The idempotency key of the next batch, if an earlier attempt may have imported that batch already.
     key: Option<IdempotencyKey>,
     key_until: Option<KeyUntil>,
     keys: NumberedKeys,
@@ -346,7 +356,7 @@ struct Import<'a> {
     done: usize,
     /// Conversions in the documents imported so far.
     conversions: Conversions,
-    /// `None` if the store refuses each id that exists.
+    /// The ids of the input so far. `None` for a plain import, in which the store itself refuses an existing id.
     ids: Option<SeenIds>,
     replacements: Replacements,
     /// The columns whose type differs from the collection's.
@@ -480,7 +490,8 @@ impl Import<'_> {
                             and its --batch, or see `nodewright docs outcome KEY`"
                 .into();
         } else if problem.state == Effect::NotDone {
-            // The log remembers a refused write. Any other failure says nothing about an earlier attempt.
+            // The log remembers a refusal under its key, so a corrected batch needs a new key. After any other failure, an earlier
+            // run may still have imported this batch, so the given key stays.
             self.key = given.filter(|_| problem.write.is_none() && !super::is_of_store(&problem));
         } else {
             (self.key, self.key_until) = (Some(key), Some(until));
@@ -522,7 +533,7 @@ impl Import<'_> {
         report
     }
 
-    /// Builds the error for a batch in doubt that cannot be repeated. No position is safe to continue from.
+    /// Builds the error for a batch whose outcome is unknown, and whose key may have expired. No position is safe to continue from.
     fn too_late(&self, first: Position, problem: &Problem) -> CliError {
         self.bar.finish_and_clear();
         let last = self.pending.last().map_or(first, |it| it.read.start);
@@ -577,4 +588,16 @@ impl Import<'_> {
         };
         CliError { status, message }
     }
+}
+
+/// Splits a name such as `address.city`. `No.`, `PM2.5` and `approx. size` are no paths.
+pub(super) fn steps(name: &str) -> Vec<String> {
+    let steps = name
+        .parse::<crate::service::documents::query::Path>()
+        .map(|path| path.names().map(String::from).collect::<Vec<_>>())
+        .unwrap_or_default();
+    let is_name = |step: &String| step.trim() == step && !step.starts_with(|c: char| c.is_ascii_digit());
+    // A backslash is plain text, unless it stands before a dot as in an export.
+    let is_path = name.contains('.') && !steps.is_empty() && (steps.len() == 1 || steps.iter().all(is_name));
+    if is_path { steps } else { vec![name.into()] }
 }

@@ -1,7 +1,7 @@
 //! Reads the documents of a JSON file, one at a time.
 
 use super::extended_json::Conversions;
-use super::table::steps;
+use super::steps;
 use crate::service::documents::compact::{JsonFault, advice, compact_request};
 use crate::service::documents::query::ID;
 use crate::service::documents::query::text::members;
@@ -144,7 +144,7 @@ impl<R: Read> DocumentReader<R> {
         if self.in_array { Err("the array has no ']': the file is incomplete".into()) } else { Ok(None) }
     }
 
-    /// Moves to `from` without parsing, so that an import can continue behind a damaged document.
+    /// Moves to `from` without parsing, so that an import can continue after a damaged document.
     fn skip(&mut self) -> Result<(), String> {
         while self.position < self.from {
             if self.peek()?.is_none() {

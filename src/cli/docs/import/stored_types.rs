@@ -25,7 +25,7 @@ pub(super) fn compare(
     }));
     for columns in columns.chunks(TERMS_MAX / 3) {
         let mut open = Vec::from_iter(columns);
-        // Each round settles a column, or is the last.
+        // Each round asks for documents that differ in any open column, and closes these columns. A round without one is the last.
         let mut settled_some = true;
         while settled_some && !open.is_empty() {
             let (any, before) = (json!({ "$or": Vec::from_iter(open.iter().map(|it| it.3.to_json())) }), open.len());

@@ -1,4 +1,4 @@
-//! Numbers, dates and truth values, as spreadsheets write them.
+//! Numbers, dates and booleans, as spreadsheets write them.
 
 use crate::cli::docs::import::digits::{is_rounded, significant};
 use jiff::civil::{Date, Time};
@@ -100,11 +100,12 @@ pub(super) enum CellKind {
     Text,
 }
 
-/// The first cell of its kind, with its line, as a message quotes it.
+/// The first cell for which a condition holds, with its line, as a message quotes it.
 #[derive(Default)]
 pub(super) struct Example(Option<String>);
 
 impl Example {
+    /// Records the cell if the condition `holds`, unless an earlier cell was recorded.
     pub(super) fn note(&mut self, holds: bool, cell: &str, line: u64, remark: impl std::fmt::Display) {
         if holds && self.0.is_none() {
             self.0 = Some(format!("'{}' in line {line} {remark}", start(cell)));
@@ -153,7 +154,7 @@ pub(super) fn boolean(cell: &str) -> Option<bool> {
     [("true", true), ("false", false)].into_iter().find(|(word, _)| cell.eq_ignore_ascii_case(word)).map(|it| it.1)
 }
 
-/// Reads a cell of a column that the user calls boolean. Without that word, `1` is a number, and `no` may be Norway.
+/// Reads a cell of a column that `--types` makes boolean. Without that option, `1` is a number, and `no` may be Norway.
 pub(super) fn given_boolean(cell: &str) -> Option<bool> {
     let is_among = |words: [&str; 6]| words.iter().any(|word| cell.eq_ignore_ascii_case(word));
     let is_true = is_among(["true", "t", "yes", "y", "on", "1"]);
@@ -165,7 +166,7 @@ fn is_number(cell: &str) -> bool {
 }
 
 /// Splits `5,00 €`, `12%`, `-$5.00` or `CHF 5` into the number and its unit. Any other cell comes back whole, with an empty
-/// unit. Signs that change the value, as in `(5.00)`, `5-` and `<5`, are no units.
+/// unit. SpecialChars that change the value, as in `(5.00)`, `5-` and `<5`, are no units.
 pub(super) fn without_unit(cell: &str) -> (Cow<'_, str>, &str) {
     let is_currency = |sign: char| matches!(sign, '$' | '¢'..='¥' | '฿' | '\u{20a0}'..='\u{20cf}');
     let is_of_unit = |sign: char| sign.is_alphabetic() || is_currency(sign) || "%‰°/²³".contains(sign);

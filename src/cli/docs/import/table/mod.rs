@@ -2,45 +2,37 @@
 //!
 //! | step | reads | files |
 //! |---|---|---|
-//! | [`Layout::find`] | the first rows, for the delimiter and the header | `layout`, `sample`, `delimiter`, `header`, `rows` |
-//! | [`Table::survey`] | all rows, for the type of each column and for mistakes | `names`, `column`, `numbers`, `dates`, `cell` |
+//! | [`Layout::find`] | the first rows, for the delimiter and the header | `layout`, `rows` |
+//! | [`Table::survey`] | all rows, for the type of each column and for mistakes | `column`, `cell` |
 //! | [`TableReader`] | all rows again, as documents | |
 //!
 //! The types depend on the whole table. So an import that continues in a later line gets the same types.
 
 mod cell;
 mod column;
-mod dates;
-mod delimiter;
-mod header;
 mod layout;
-mod names;
-mod numbers;
 mod options;
 mod rows;
-mod sample;
 #[cfg(test)]
 mod tests;
 
-pub(super) use layout::Layout;
-pub(in crate::cli::docs) use names::steps;
-pub(super) use options::TableArgs;
-pub(super) use sample::sample;
-
 use super::reader::NO_SUCH_POSITION;
+use super::steps;
 use crate::base::words::counted;
 use crate::cli::docs::transfer::Format;
 use crate::service::documents::query::{ID, Path};
 use crate::service::documents::{Document, ID_BYTES_MAX};
 use cell::start;
-use column::{ColumnSurvey, ColumnType, GivenType};
-use numbers::MarkHints;
+use column::{ColumnSurvey, ColumnType, GivenType, MarkHints};
 use options::Options;
 use rows::Rows;
 use serde_json::{Map, Value, json};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::BuildHasher;
 use std::io::Read;
+
+pub(super) use layout::{Layout, sample};
+pub(super) use options::TableArgs;
 
 /// The most names whose spelling in queries the report shows.
 const SPELLINGS_SHOWN: usize = 5;
@@ -69,7 +61,7 @@ struct Column {
 impl Table {
     /// Reads all rows, and decides the types.
     pub(super) fn survey(input: impl Read, layout: Layout, options: Options) -> Result<Self, String> {
-        let (names, mut rows) = (names::numbered(&layout.names), Rows::new(input, layout.dialect));
+        let (names, mut rows) = (numbered(&layout.names), Rows::new(input, layout.dialect));
         if layout.has_header {
             rows.next()?;
         }
@@ -147,7 +139,8 @@ impl Table {
             } else if filled.next().is_some() || names.len() == 1 {
                 sum_line = None;
             }
-            if layout.dialect.signs.quote.is_some() && may_be_several_rows(cells, layout.dialect.delimiter, names.len())
+            if layout.dialect.special.quote.is_some()
+                && may_be_several_rows(cells, layout.dialect.delimiter, names.len())
             {
                 joined_line.get_or_insert(line);
             }
@@ -313,7 +306,8 @@ impl IdLines {
     }
 }
 
-/// Returns whether a row has several lines, and the delimiters for a full row in two. Two ditto marks cause that.
+/// Returns whether a row with line breaks in its cells has enough delimiters to be several rows. That happens if the writer did
+/// not quote, and two cells in different rows start with a `"`, such as ditto marks.
 fn may_be_several_rows(cells: &csv::StringRecord, delimiter: u8, width: usize) -> bool {
     let count = |sign: u8| cells.as_slice().matches(char::from(sign)).count();
     let breaks = count(b'\n');
@@ -324,7 +318,7 @@ fn may_be_several_rows(cells: &csv::StringRecord, delimiter: u8, width: usize) -
     }
 }
 
-/// Returns whether a reader would take the sign for a space, or for nothing.
+/// Returns whether the character looks like a space, or cannot be seen at all.
 fn is_invisible(sign: char) -> bool {
     sign != ' ' && sign.is_whitespace()
         || sign.is_control()
@@ -383,7 +377,7 @@ impl<R: Read> TableReader<R> {
     }
 }
 
-/// Returns the documents that an import without options makes of a table. `open` starts the text anew.
+/// Returns the documents that an import without options makes of a table. `open` returns the text from its start, for each pass.
 pub(in crate::cli::docs) fn read_plainly<R: Read>(
     mut open: impl FnMut() -> Result<R, String>,
     format: Format,
@@ -424,4 +418,23 @@ pub fn read_for_fuzzing(bytes: &[u8]) {
     while let Ok(Some(read)) = reader.next() {
         assert_eq!(read.document.value().to_string(), read.document.to_string(), "conversions keep the text compact");
     }
+}
+
+/// Gives each column a name of its own: `column3` for an empty name, and `phone_2` for the second `phone`.
+fn numbered(written: &[String]) -> Vec<String> {
+    let mut taken = BTreeSet::from_iter(written.iter().cloned());
+    let (mut kept, mut last_numbers) = (BTreeSet::new(), BTreeMap::new());
+    let names = written.iter().zip(1_usize..).map(|(name, position)| {
+        if !name.is_empty() && kept.insert(name) {
+            return name.clone();
+        }
+        let stem = if name.is_empty() { format!("column{position}") } else { name.clone() };
+        let (number, mut name) = (last_numbers.entry(stem.clone()).or_insert(1_usize), stem.clone());
+        while !taken.insert(name.clone()) {
+            *number += 1;
+            name = format!("{stem}_{number}");
+        }
+        name
+    });
+    names.collect()
 }

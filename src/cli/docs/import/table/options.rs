@@ -2,7 +2,7 @@
 
 use super::cell::Decimal;
 use super::column::GivenType;
-use super::rows::Signs;
+use super::rows::SpecialChars;
 use crate::cli::docs::lists::{self, List};
 use crate::cli::docs::transfer::Format;
 use clap::ValueEnum;
@@ -61,7 +61,7 @@ pub(in crate::cli::docs::import) struct Options {
     pub(super) lacks_header: bool,
     /// Whether the file's ending says TSV.
     pub(super) is_named_tsv: bool,
-    pub(super) signs: Signs,
+    pub(super) special: SpecialChars,
 }
 
 impl TableArgs {
@@ -90,7 +90,7 @@ impl TableArgs {
             lacks_header: self.no_header,
             is_named_tsv: given.or(named) == Some(Format::Tsv),
             // Two quotes always stand for one.
-            signs: Signs { quote, escape: self.escape.filter(|it| Some(*it) != quote), comment: self.comment },
+            special: SpecialChars { quote, escape: self.escape.filter(|it| Some(*it) != quote), comment: self.comment },
         }
     }
 }

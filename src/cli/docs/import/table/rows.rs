@@ -1,7 +1,7 @@
 //! Splits a table into rows and cells.
 //!
 //! The crate `csv` accepts any input: a quote without its partner swallows the rest of the file. So the text first passes
-//! a check, which also bounds the memory of a row, ends all rows alike, and resolves comments and escapes.
+//! a [`Normalizer`], which refuses that, bounds the memory of a row, ends all rows alike, and resolves comments and escapes.
 
 use crate::cli::docs::transfer::COLUMNS_MAX;
 use crate::service::documents::DOCUMENT_BYTES_MAX;
@@ -12,7 +12,7 @@ use std::io::{self, BufRead, BufReader, Read};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dialect {
     pub(super) delimiter: u8,
-    pub(super) signs: Signs,
+    pub(super) special: SpecialChars,
     /// Whether a quote in the wrong place passes, for a guess at the dialect.
     pub(super) is_lenient: bool,
     /// Whether the spaces around a cell and all carriage returns in quotes stay.
@@ -23,13 +23,13 @@ pub(super) struct Dialect {
 
 /// The characters with a meaning, besides the delimiter.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Signs {
+pub(super) struct SpecialChars {
     pub(super) quote: Option<u8>,
     pub(super) escape: Option<u8>,
     pub(super) comment: Option<u8>,
 }
 
-impl Signs {
+impl SpecialChars {
     pub(super) fn all(self) -> impl Iterator<Item = u8> {
         [self.quote, self.escape, self.comment].into_iter().flatten()
     }
@@ -49,14 +49,18 @@ pub(super) struct Seen {
 
 /// The rows of a table. Spaces around a cell are dropped, unless they stand inside its quotes.
 pub(super) struct Rows<R> {
-    reader: csv::Reader<CheckedText<R>>,
+    reader: csv::Reader<NormalizedText<R>>,
     cells: StringRecord,
 }
 
 impl<R: Read> Rows<R> {
     pub(super) fn new(input: R, dialect: Dialect) -> Self {
-        let text =
-            CheckedText { input: BufReader::new(input), check: Check::new(dialect), failure: None, is_at_end: false };
+        let text = NormalizedText {
+            input: BufReader::new(input),
+            normalizer: Normalizer::new(dialect),
+            failure: None,
+            is_at_end: false,
+        };
         let mut builder = csv::ReaderBuilder::new();
         builder.delimiter(dialect.delimiter).has_headers(false).flexible(true);
         Rows { reader: builder.from_reader(text), cells: StringRecord::new() }
@@ -81,7 +85,7 @@ impl<R: Read> Rows<R> {
     }
 
     pub(super) fn seen(&self) -> Seen {
-        self.reader.get_ref().check.seen
+        self.reader.get_ref().normalizer.seen
     }
 
     /// Returns the line after the last row.
@@ -90,34 +94,37 @@ impl<R: Read> Rows<R> {
     }
 }
 
-struct CheckedText<R> {
+struct NormalizedText<R> {
     input: BufReader<R>,
-    check: Check,
-    /// Is returned after the text before it.
+    normalizer: Normalizer,
+    /// An error that is held back until the text before it has been read.
     failure: Option<String>,
     is_at_end: bool,
 }
 
-impl<R: Read> Read for CheckedText<R> {
+impl<R: Read> Read for NormalizedText<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.check.out.is_empty() && !self.is_at_end {
+        while self.normalizer.out.is_empty() && !self.is_at_end {
             let chunk = self.input.fill_buf()?;
             let length = chunk.len();
-            let checked =
-                if length == 0 { self.check.end() } else { chunk.iter().try_for_each(|byte| self.check.add(*byte)) };
+            let checked = if length == 0 {
+                self.normalizer.end()
+            } else {
+                chunk.iter().try_for_each(|byte| self.normalizer.add(*byte))
+            };
             self.failure = checked.err();
             self.is_at_end = length == 0 || self.failure.is_some();
             self.input.consume(length);
         }
         match &self.failure {
-            Some(why) if self.check.out.is_empty() => Err(io::Error::other(why.clone())),
-            _ => self.check.out.read(buffer),
+            Some(why) if self.normalizer.out.is_empty() => Err(io::Error::other(why.clone())),
+            _ => self.normalizer.out.read(buffer),
         }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum State {
     CellStart,
     Bare,
     Quoted,
@@ -127,9 +134,9 @@ enum Place {
 }
 
 /// Follows the text byte by byte. In its output, each line ends with one `\n`, and each cell with text stands in `"`.
-struct Check {
+struct Normalizer {
     dialect: Dialect,
-    place: Place,
+    state: State,
     out: std::collections::VecDeque<u8>,
     /// Whether the output has the first quote of the present cell.
     is_cell_open: bool,
@@ -149,11 +156,11 @@ struct Check {
     seen: Seen,
 }
 
-impl Check {
+impl Normalizer {
     fn new(dialect: Dialect) -> Self {
-        Check {
+        Normalizer {
             dialect,
-            place: Place::CellStart,
+            state: State::CellStart,
             out: Default::default(),
             is_cell_open: false,
             spaces: 0,
@@ -171,15 +178,15 @@ impl Check {
     }
 
     fn add(&mut self, byte: u8) -> Result<(), String> {
-        let keeps_return = self.place == Place::Quoted && (self.has_plain_ends || self.dialect.is_verbatim);
+        let keeps_return = self.state == State::Quoted && (self.has_plain_ends || self.dialect.is_verbatim);
         if std::mem::replace(&mut self.is_after_return, byte == b'\r' && !keeps_return) && byte == b'\n' {
             return Ok(());
         }
-        if self.is_after_return && self.place == Place::Quoted {
+        if self.is_after_return && self.state == State::Quoted {
             self.seen.changed_break.get_or_insert(self.line);
         }
         let byte = if self.is_after_return { b'\n' } else { byte };
-        if (self.line < self.dialect.first_line || self.place == Place::Comment) && byte != b'\n' {
+        if (self.line < self.dialect.first_line || self.state == State::Comment) && byte != b'\n' {
             return Ok(());
         }
         self.row_bytes += 1;
@@ -189,56 +196,56 @@ impl Check {
             return Err(format!("the row in line {} has more than {limits}: is a quote missing?", self.row_line));
         }
         if std::mem::take(&mut self.is_after_escape) {
-            if byte == b'\n' || byte == self.dialect.delimiter || self.dialect.signs.all().any(|sign| sign == byte) {
+            if byte == b'\n' || byte == self.dialect.delimiter || self.dialect.special.all().any(|sign| sign == byte) {
                 self.add_text(byte);
                 return Ok(());
             }
             self.add_lone_escape();
         }
-        self.place = self.follow(byte)?;
+        self.state = self.follow(byte)?;
         Ok(())
     }
 
-    /// Returns the place after `byte`.
-    fn follow(&mut self, byte: u8) -> Result<Place, String> {
-        let Signs { quote, escape, comment } = self.dialect.signs;
+    /// Returns the state after `byte`.
+    fn follow(&mut self, byte: u8) -> Result<State, String> {
+        let SpecialChars { quote, escape, comment } = self.dialect.special;
         let is_quote = Some(byte) == quote;
         self.row_has_backslash_quote |= std::mem::replace(&mut self.previous, byte) == b'\\' && is_quote;
-        match self.place {
+        match self.state {
             _ if byte == 0 => {
                 let advice = "for UTF-16 without a byte order mark, add --encoding utf-16le";
                 return Err(format!("line {} has a zero byte: this is no text; {advice}", self.line));
             }
-            Place::CellStart | Place::Bare | Place::Quoted if Some(byte) == escape => self.is_after_escape = true,
-            Place::Quoted if is_quote => return Ok(Place::AfterQuote),
-            Place::Quoted => self.add_text(byte),
+            State::CellStart | State::Bare | State::Quoted if Some(byte) == escape => self.is_after_escape = true,
+            State::Quoted if is_quote => return Ok(State::AfterQuote),
+            State::Quoted => self.add_text(byte),
             _ if byte == b'\n' || byte == self.dialect.delimiter => {
                 self.end_cell(byte);
-                return Ok(Place::CellStart);
+                return Ok(State::CellStart);
             }
             _ if self.row_bytes == 1 && Some(byte) == comment => {
                 self.seen.comments += 1;
-                return Ok(Place::Comment);
+                return Ok(State::Comment);
             }
-            place if byte == b' ' => {
-                self.spaces += usize::from(place != Place::CellStart || self.dialect.is_verbatim);
-                return Ok(place);
+            state if byte == b' ' => {
+                self.spaces += usize::from(state != State::CellStart || self.dialect.is_verbatim);
+                return Ok(state);
             }
-            Place::CellStart if is_quote => {
+            State::CellStart if is_quote => {
                 self.spaces = 0;
-                return Ok(Place::Quoted);
+                return Ok(State::Quoted);
             }
-            Place::AfterQuote if is_quote && self.spaces == 0 => {
+            State::AfterQuote if is_quote && self.spaces == 0 => {
                 self.add_text(byte);
-                return Ok(Place::Quoted);
+                return Ok(State::Quoted);
             }
-            Place::AfterQuote if !self.dialect.is_lenient => return Err(self.stray_quote()),
-            place => {
-                self.seen.has_stray_quote |= is_quote || place == Place::AfterQuote;
+            State::AfterQuote if !self.dialect.is_lenient => return Err(self.stray_quote()),
+            state => {
+                self.seen.has_stray_quote |= is_quote || state == State::AfterQuote;
                 self.add_text(byte);
             }
         }
-        Ok(if self.place == Place::Quoted { Place::Quoted } else { Place::Bare })
+        Ok(if self.state == State::Quoted { State::Quoted } else { State::Bare })
     }
 
     fn add_text(&mut self, byte: u8) {
@@ -256,7 +263,7 @@ impl Check {
 
     /// An escape before an ordinary character is text, as in `C:\temp`.
     fn add_lone_escape(&mut self) {
-        if let Some(escape) = self.dialect.signs.escape {
+        if let Some(escape) = self.dialect.special.escape {
             self.seen.lone_escape.get_or_insert(self.line);
             self.add_text(escape);
         }
@@ -264,7 +271,7 @@ impl Check {
 
     fn end_cell(&mut self, end: u8) {
         let spaces = std::mem::take(&mut self.spaces);
-        if self.dialect.is_verbatim && self.place != Place::AfterQuote {
+        if self.dialect.is_verbatim && self.state != State::AfterQuote {
             (0..spaces).for_each(|_| self.add_text(b' '));
         }
         if std::mem::take(&mut self.is_cell_open) {
@@ -282,7 +289,7 @@ impl Check {
         if std::mem::take(&mut self.is_after_escape) {
             self.add_lone_escape();
         }
-        if self.place == Place::Quoted {
+        if self.state == State::Quoted {
             return Err(self.stray_quote());
         } else if self.row_bytes > 0 {
             self.end_cell(b'\n');
@@ -291,7 +298,7 @@ impl Check {
     }
 
     fn stray_quote(&self) -> String {
-        let why = match self.row_has_backslash_quote && self.dialect.signs.escape.is_none() {
+        let why = match self.row_has_backslash_quote && self.dialect.special.escape.is_none() {
             true => r"has a backslash before a quote: add --escape '\' if that stands for a quote",
             false => {
                 "has a cell that starts with a quote, but does not end with one: correct it, or add --no-quotes if \

@@ -1,9 +1,10 @@
-//! Gives a type edited bytes, to see which parts of a value it reads.
+//! Decodes edited copies of a stored value, to see which parts its type reads.
+//!
+//! Each trial decodes the whole value, so outcomes are cached by their place in the type, and their number is limited.
 
 use super::cbor::{Item, with_entries};
 use super::described::from_described;
-use super::trial::{Probe, probe};
-use super::unsteady::{SteadyProbe, steady_probe};
+use super::round_trip::{Probe, SteadyProbe, probe, steady_probe};
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ const ODD_NAMES: [&[u8]; 2] = [b"\x41\xff", b"\xa1\x41\xff"];
 const ODD_TEXTS: [&[u8]; 2] = [b"\x41?", b"\xc6\x61?"];
 /// Each trial decodes the whole value. A type needs about two for each field that it has renamed.
 pub(super) const TRIALS_MAX: usize = 1024;
-/// Further trials, which only refine a result, end when they have decoded so many bytes; their number stays in this range.
+/// *Spare* trials only refine a result. They may decode [`SPARE_BYTES`] in all, but their number stays within this range.
 const SPARE_TRIALS: (usize, usize) = (32, 256);
 const SPARE_BYTES: usize = 64 << 20;
 /// The elements of a list from this index on share a place. The earlier ones may be those of a tuple.
@@ -42,18 +43,24 @@ impl Path {
     }
 }
 
-/// The purpose of a trial. The first value of a place decides for the others.
+/// The kind of edit in a trial. With the [`Path`], it is the key of the cached outcome.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Edit {
+    /// [`NONSENSE`] in place of a value.
     Nonsense,
     /// An unknown text as the key of a collection.
     UnknownKey,
     /// An unusual encoding of a name, by its number. Enums and strings accept different encodings.
     Odd(u8),
+    /// A further element or entry, which is nonsense.
     OneMore,
+    /// A text in place of a list or a struct.
     NoList,
+    /// A collection with one element, compared with an empty one.
     Emptied,
+    /// Two unknown texts in turn, compared with each other.
     TwoNames,
+    /// Two equal unknown keys, compared with two different ones.
     TwoKeys,
     /// The entry whose key has this hash is left out.
     Removed(u64),
@@ -141,7 +148,7 @@ impl<'a> Trials<'a> {
     }
 
     /// Returns whether spare trials show that one more entry in `map` changes nothing.
-    pub(super) fn takes_beside(&mut self, path: Path, map: Item<'_>, [key, value]: [Item<'_>; 2]) -> bool {
+    pub(super) fn ignores_added_entry(&mut self, path: Path, map: Item<'_>, [key, value]: [Item<'_>; 2]) -> bool {
         let edit = Edit::Added(key.hash());
         let may_try = self.has_spare() || self.outcomes.contains_key(&(path, edit));
         let Some(at) = map.parts().next().map(|first| first.range().start).filter(|_| may_try) else { return false };
@@ -164,7 +171,7 @@ impl<'a> Trials<'a> {
     }
 
     /// Returns whether `map` keeps two unknown keys apart. The number of its entries shows that even if no key can be compared.
-    pub(super) fn parts_keys(
+    pub(super) fn keeps_keys_apart(
         &mut self,
         path: Path,
         map: Item<'_>,

@@ -1,15 +1,15 @@
-//! Reads a trace file. The file is untrusted input, so every line is validated.
+//! Writes and reads trace files, line by line. A file is untrusted input, so the reader validates every line.
 
 use super::record::{FORMAT, TraceHeader, TraceRecord};
-use serde::Deserialize;
-use std::io::{self, BufRead, Read};
+use serde::{Deserialize, Serialize};
+use std::io::{self, BufRead, Read, Write};
 
 /// Maximum line length, in bytes. The reader holds only one line in memory.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of records that [`Trace::load`] reads into memory (about 400 MB).
 pub const RECORDS_MAX: usize = 2_000_000;
 /// Bytes of `,"crc":"01234567"}`.
-const SEAL_BYTES: usize = 18;
+const CHECKSUM_BYTES: usize = 18;
 
 /// Why a trace cannot be read. All records before the reported line are valid.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +67,8 @@ pub struct TraceReader<R> {
     tail: Option<TraceEnd>,
 }
 
-#[derive(Deserialize)]
+/// The last line.
+#[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Footer {
     records: u64,
@@ -92,7 +93,7 @@ impl<R: BufRead> TraceReader<R> {
         if reader.tail.is_some() {
             return Err(reader.damaged("the header is cut off"));
         }
-        reader.unseal()?;
+        reader.strip_checksum()?;
         reader.header = reader.parse()?;
         Ok(reader)
     }
@@ -121,7 +122,7 @@ impl<R: BufRead> TraceReader<R> {
         if self.tail.is_some() {
             return Ok(None);
         }
-        self.unseal()?;
+        self.strip_checksum()?;
         if self.line.starts_with(b"{\"records\":") {
             let Footer { records } = self.parse()?;
             if records != self.records {
@@ -154,12 +155,12 @@ impl<R: BufRead> TraceReader<R> {
     }
 
     /// Verifies the line's checksum and removes it.
-    fn unseal(&mut self) -> Result<(), TraceError> {
-        let at = self.line.len().checked_sub(SEAL_BYTES).filter(|at| self.line[*at..].starts_with(b",\"crc\":\""));
+    fn strip_checksum(&mut self) -> Result<(), TraceError> {
+        let at = self.line.len().checked_sub(CHECKSUM_BYTES).filter(|at| self.line[*at..].starts_with(b",\"crc\":\""));
         let Some(at) = at else { return Err(self.damaged("it has no checksum at its end")) };
-        let (body, seal) = self.line.split_at(at);
+        let (body, checksum) = self.line.split_at(at);
         self.crc = crc32c::crc32c_append(self.crc, body);
-        if seal != format!(",\"crc\":\"{:08x}\"}}", self.crc).as_bytes() {
+        if checksum != format!(",\"crc\":\"{:08x}\"}}", self.crc).as_bytes() {
             return Err(self.damaged("its checksum does not match: it was changed, or a line before it is missing"));
         }
         self.line.truncate(at);
@@ -210,11 +211,77 @@ impl Trace {
     /// # Errors
     /// Writing to `out` fails.
     pub fn save<W: io::Write>(&self, out: W) -> io::Result<W> {
-        let mut writer = super::Writer::begin(out, &self.header)?;
+        let mut writer = Writer::begin(out, &self.header)?;
         for record in &self.records {
             writer.push(record)?;
         }
         writer.finish()
+    }
+}
+
+/// Writes one trace.
+#[derive(Debug)]
+pub struct Writer<W> {
+    out: W,
+    line: Vec<u8>,
+    crc: u32,
+    records: u64,
+    bytes: u64,
+}
+
+impl<W: Write> Writer<W> {
+    /// Writes the header.
+    ///
+    /// # Errors
+    /// Writing to `out` fails.
+    pub fn begin(out: W, header: &TraceHeader) -> io::Result<Self> {
+        let mut writer = Writer { out, line: Vec::new(), crc: 0, records: 0, bytes: 0 };
+        writer.line(header)?;
+        Ok(writer)
+    }
+
+    /// Writes a record.
+    ///
+    /// # Errors
+    /// Writing to `out` fails. The file may then end with a partial line.
+    pub fn push(&mut self, record: &TraceRecord) -> io::Result<()> {
+        self.line(record)?;
+        self.records += 1;
+        Ok(())
+    }
+
+    /// Bytes written so far.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Flushes the output.
+    ///
+    /// # Errors
+    /// Flushing `out` fails.
+    pub fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+
+    /// Writes the footer, which marks a normal end of the recording.
+    ///
+    /// # Errors
+    /// Writing to `out` fails.
+    pub fn finish(mut self) -> io::Result<W> {
+        let records = self.records;
+        self.line(&Footer { records })?;
+        self.out.flush()?;
+        Ok(self.out)
+    }
+
+    fn line(&mut self, value: &impl Serialize) -> io::Result<()> {
+        self.line.clear();
+        serde_json::to_writer(&mut self.line, value)?;
+        self.line.pop(); // the closing brace comes after the checksum
+        self.crc = crc32c::crc32c_append(self.crc, &self.line);
+        writeln!(self.line, ",\"crc\":\"{:08x}\"}}", self.crc)?;
+        self.bytes += self.line.len() as u64;
+        self.out.write_all(&self.line)
     }
 }
 
