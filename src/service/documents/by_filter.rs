@@ -13,19 +13,19 @@
 //! earlier writes of the same batch changed. If the store no longer has all of these
 //! changes, the write is refused ([`StoreError::Outdated`]) and changes nothing.
 //!
-//! **The first document.** Workers on a queue all want the same document. So the entry lists spare documents, too. If
-//! all listed documents have changed, the replicas search again. If the search is short, the entry lists no documents.
+//! **Find and update.** Workers on a queue all select the same first document, and only one gets it. So the entry also lists the
+//! next matches. If all of them have changed, the replicas search again. A short search is left to the replicas entirely.
 //! A search with patterns or long lists never counts as short, because each replica would have to compile or plan it.
 
 use super::change_log::{ChangeLog, LoggedChange};
 use super::collection::{Collection, Collections};
 use super::command::{StoreCommand, Write};
-use super::date_checks;
 use super::encoding::encoded;
 use super::error::StoreError;
-use super::misread_paths::Doubts;
+use super::misread_paths::SuspectPaths;
 use super::query::{Filter, Sort};
 use super::query_plan::{Candidate, CandidateVisitor, ChosenPlan, choose, id_key};
+use super::request_checks;
 use super::search::{Matcher, Search, sort_key};
 use super::store_query::{EXAMINED_DEFAULT, Matched, QueryAnswer, Selector, StoreQuery};
 use super::work::{IN_PLACE_BYTES, Work};
@@ -50,7 +50,7 @@ const SPARES_MAX: usize = 128;
 type Selection = Result<(Vec<String>, Option<String>), StoreError>;
 
 /// Returns the query that finds the documents for the filters of a command; `None` if the command has no filter.
-pub(super) fn question(command: &StoreCommand) -> Option<StoreQuery> {
+pub(super) fn match_query(command: &StoreCommand) -> Option<StoreQuery> {
     let StoreCommand::Write(steps) = command else { return None };
     let selectors = steps.iter().filter_map(|step| {
         let filter = step.write.filter()?.clone();
@@ -64,7 +64,7 @@ pub(super) fn question(command: &StoreCommand) -> Option<StoreQuery> {
     Some(selectors.collect::<Vec<_>>()).filter(|selectors| !selectors.is_empty()).map(StoreQuery::Match)
 }
 
-/// Answers [`question`] from the state at index `at`. A search is short if it examines at most `short` documents.
+/// Answers [`match_query`] from the state at index `at`. A search is short if it examines at most `short` documents.
 pub(super) fn select(
     collections: &Collections,
     at: u64,
@@ -79,8 +79,8 @@ pub(super) fn select(
             && Search::new(collection, filter, sort, short).first(&mut Work::new(IN_PLACE_BYTES)).is_ok()
     };
     if let [(Some(collection), selector @ Selector::First(filter, sort))] = &selectors[..]
-        && Doubts::of_selector(collection, selector).is_empty()
-        && date_checks::check_write(collection, filter, &[]).is_ok()
+        && SuspectPaths::of_selector(collection, selector).is_empty()
+        && request_checks::check_dates_in_write(collection, filter, &[]).is_ok()
         && is_short(collection, filter, sort)
     {
         return QueryOutcome::Now(encoded(&QueryAnswer::Matched(vec![matched(at, not_searched())])));
@@ -89,14 +89,17 @@ pub(super) fn select(
         let mut asked = 0;
         let mut search = |collection: Option<&Collection>, selector: &Selector| {
             work.proceed(CHECKS_BYTES)?;
-            // A refusal passes through the log, so a repeated write still gets the result of its first attempt.
-            let doubts = collection.map(|state| Doubts::of_selector(state, selector)).unwrap_or_default();
-            collection.map_or(Ok(()), |state| doubts.check_all(state, work))?;
+            // A refusal goes into the entry, and not straight to the caller. If this is a retry with an idempotency key, the log then
+            // still answers with the result of the first attempt.
+            let suspects = collection.map(|state| SuspectPaths::of_selector(state, selector)).unwrap_or_default();
+            collection.map_or(Ok(()), |state| suspects.check_all(state, work))?;
             let (ids, stopped_after) = match (collection, selector) {
                 // Without the collection, the replicas refuse the write when they apply it.
                 (None, _) => (Vec::new(), None),
                 (Some(state), Selector::All(filter)) => select_all(state, filter, work)?,
-                (Some(state), Selector::First(filter, sort)) if doubts.is_empty() && is_short(state, filter, sort) => {
+                (Some(state), Selector::First(filter, sort))
+                    if suspects.is_empty() && is_short(state, filter, sort) =>
+                {
                     not_searched()?
                 }
                 (Some(state), Selector::First(filter, sort)) => select_first(state, filter, sort, work)?,
@@ -105,10 +108,10 @@ pub(super) fn select(
                 }
             };
             let (Selector::All(filter) | Selector::First(filter, _) | Selector::Batch(filter, ..)) = selector;
-            collection.map_or(Ok(()), |state| date_checks::check_write(state, filter, &ids))?;
-            if let Some(state) = collection.filter(|_| !doubts.is_empty()) {
+            collection.map_or(Ok(()), |state| request_checks::check_dates_in_write(state, filter, &ids))?;
+            if let Some(state) = collection.filter(|_| !suspects.is_empty()) {
                 let written = ids.iter().take(if matches!(selector, Selector::First(..)) { 1 } else { usize::MAX });
-                written.filter_map(|id| state.get(id)).try_for_each(|held| doubts.check_one(&held.document))?;
+                written.filter_map(|id| state.get(id)).try_for_each(|held| suspects.check_one(&held.document))?;
             }
             asked += ids.iter().map(|id| id.len() as u64 + 2).sum::<u64>();
             if asked > ID_BYTES_MAX {

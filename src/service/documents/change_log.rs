@@ -71,34 +71,34 @@ pub(super) struct ChangeLog {
     large_bytes: usize,
     /// The index of the last change that holds a document.
     last_put: u64,
-    /// The same at the last deletion, and the index of that deletion.
+    /// The value of `last_put` at the last deletion, and the index of that deletion.
     last_deletion: (u64, u64),
     /// All changes after this index are stored.
     pub(super) from: u64,
     /// If changes were last dropped by [`ChangeLog::forget_documents`]: `from` before that, and the last dropped index of
-    /// each collection. It spares the watches of other collections a new start. No snapshot holds it.
+    /// each collection. With it, the watches of other collections can go on. It is not in snapshots.
     forgotten: Option<(u64, BTreeMap<Arc<str>, u64>)>,
 }
 
 impl ChangeLog {
     /// Appends a change without dropping older changes.
-    pub(super) fn append(&mut self, told: LoggedChange) {
-        *self.counter(&told) += told.bytes();
-        match told.what {
-            LoggedChangeKind::Put(..) => self.last_put = told.index,
-            _ => self.last_deletion = (self.last_put, told.index),
+    pub(super) fn append(&mut self, change: LoggedChange) {
+        *self.counter(&change) += change.bytes();
+        match change.what {
+            LoggedChangeKind::Put(..) => self.last_put = change.index,
+            _ => self.last_deletion = (self.last_put, change.index),
         }
-        self.changes.push_back(told);
+        self.changes.push_back(change);
     }
 
-    pub(super) fn push(&mut self, told: LoggedChange, limits: &StoreLimits) {
-        self.append(told);
+    pub(super) fn push(&mut self, change: LoggedChange, limits: &StoreLimits) {
+        self.append(change);
         while self.changes.len() > limits.history_max
             || self.bytes > limits.history_bytes_max
             || self.large_bytes > LARGE_BYTES_MAX
         {
             // Drop the changes of one index together, so that a watch never sees a partial batch.
-            let Some(index) = self.changes.front().map(|told| told.index) else { break };
+            let Some(index) = self.changes.front().map(|change| change.index) else { break };
             self.drop_through(index);
         }
     }
@@ -109,21 +109,21 @@ impl ChangeLog {
         (put > self.from).then_some(deletion)
     }
 
-    /// Drops the changes up to the last one before an index that holds a document.
+    /// Frees the documents in the changes before the index `before`: drops all changes up to the last of them that holds one.
     pub(super) fn forget_documents(&mut self, before: u64) {
-        let holds_document = |told: &&LoggedChange| matches!(told.what, LoggedChangeKind::Put(..));
-        if let Some(last) = self.changes.iter().filter(holds_document).rfind(|told| told.index < before) {
+        let holds_document = |change: &&LoggedChange| matches!(change.what, LoggedChangeKind::Put(..));
+        if let Some(last) = self.changes.iter().filter(holds_document).rfind(|change| change.index < before) {
             let (from, last) = (self.from, last.index);
-            let dropped = self.changes.iter().take_while(|told| told.index <= last);
+            let dropped = self.changes.iter().take_while(|change| change.index <= last);
             let mut newest = BTreeMap::new();
-            newest.extend(dropped.map(|told| (told.collection.clone(), told.index)));
+            newest.extend(dropped.map(|change| (change.collection.clone(), change.index)));
             self.drop_through(last);
             self.forgotten = Some((from, newest));
         }
     }
 
     fn drop_through(&mut self, index: u64) {
-        while let Some(gone) = self.changes.pop_front_if(|told| told.index <= index) {
+        while let Some(gone) = self.changes.pop_front_if(|change| change.index <= index) {
             *self.counter(&gone) -= gone.bytes();
         }
         (self.from, self.forgotten) = (index, None);
@@ -146,7 +146,7 @@ impl ChangeLog {
 
     /// Returns all changes after an index, or `None` if some of them are no longer stored.
     pub(super) fn since(&self, index: u64) -> Option<impl Iterator<Item = &LoggedChange>> {
-        let first = self.changes.partition_point(|told| told.index <= index);
+        let first = self.changes.partition_point(|change| change.index <= index);
         (index >= self.from).then(|| self.changes.range(first..))
     }
 
@@ -163,19 +163,20 @@ impl ChangeLog {
         }
         let limit = (watch.limit as usize).clamp(1, ANSWER_MAX);
         let (mut changes, mut bytes, mut through) = (Vec::<DocumentChange>::new(), 0, applied);
-        let from = self.changes.partition_point(|told| told.index <= after);
+        let from = self.changes.partition_point(|change| change.index <= after);
         let others = self.changes.len() - from;
-        let concerns = |told: &&LoggedChange| watch.collection.as_ref().is_none_or(|name| **name == *told.collection);
-        for told in self.changes.range(from..).filter(concerns) {
+        let concerns =
+            |change: &&LoggedChange| watch.collection.as_ref().is_none_or(|name| **name == *change.collection);
+        for change in self.changes.range(from..).filter(concerns) {
             let last = changes.last().map_or(0, |last| last.index);
-            if (changes.len() >= limit || bytes > ANSWER_BYTES) && told.index != last {
+            if (changes.len() >= limit || bytes > ANSWER_BYTES) && change.index != last {
                 through = last;
                 break;
             }
-            bytes += told.bytes();
-            changes.push(told.change());
+            bytes += change.bytes();
+            changes.push(change.change());
         }
-        // A watch on a collection that rarely changes gets occasional progress reports.
+        // A watch on a collection that rarely changes gets an occasional empty reply, so that its index stays within the history.
         let is_due = others >= OTHERS_MAX || watch.after < self.from;
         (!changes.is_empty() || is_due).then_some(DocumentChanges::Changes { changes, through })
     }

@@ -3,26 +3,28 @@
 
 use super::command::CollectionOptions;
 use super::document::Document;
-use super::document_key::{DocumentKey, start};
 use super::error::StoreError;
 use super::index::{BuildProgress, Index, IndexKeys};
-use super::odd_names::OddNames;
 use super::query::lean::LeanValue;
-use super::query::text::WantedFields;
+use super::query::text::{WantedFields, names};
 use super::store_query::CollectionStats;
 use super::work::BUILD_BYTES;
 use crate::base::lifetime::MARGIN;
 use crate::base::shared_tree::SharedTree;
-
+use serde_json::Value;
 use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::ops::Deref;
 use std::sync::Arc;
 
 /// Memory overhead of a document, in bytes: the tree slot, two counters and handles, and allocator padding.
 const DOCUMENT_BYTES: u64 = 144;
-/// The tree of fewer documents stays in the processor's cache.
+/// Number of documents from which prefetching pays. A smaller tree stays in the CPU cache.
 const PREFETCH_FROM: usize = 10_000;
 /// Maximum number of pairs of duplicates in a log line.
 const DUPLICATES_SHOWN: usize = 100;
+/// Maximum number of field names that [`OddNames`] reads in a document: as many as a table can have columns. This bounds the work of a write.
+const NAMES_MAX: usize = 16_384;
 
 /// A document with its revision and write time.
 #[derive(Clone, Debug)]
@@ -64,9 +66,9 @@ pub(super) struct PreparedChange {
     document: Option<Document>,
     /// For each affected index: its position, the old keys and the new keys.
     keys: Vec<(usize, IndexKeys, IndexKeys)>,
-    /// Bytes of the new (`takes`) and the old (`gives`) document, with the index entries that were compared.
-    pub(super) takes: u64,
-    pub(super) gives: u64,
+    /// Bytes of the new and of the old document, each with the index entries that were compared.
+    pub(super) new_bytes: u64,
+    pub(super) old_bytes: u64,
 }
 
 /// A document as it was before a change.
@@ -82,7 +84,7 @@ impl PreparedChange {
         self.id.clone()
     }
 
-    /// A planted bug.
+    /// For the mutant `IndexStale`.
     pub(super) fn forget_indexes(&mut self) {
         self.keys.clear();
     }
@@ -113,30 +115,30 @@ impl Collection {
     }
 
     pub(super) fn get(&self, id: &str) -> Option<&StoredDocument> {
-        self.find(id).map(|(_, held)| held)
+        self.find(id).map(|(_, stored)| stored)
     }
 
-    /// Prepares the searches for these ids, which follow soon.
+    /// Brings the tree nodes for these ids into the CPU cache, because their lookups follow soon.
     pub(super) fn prefetch<'i>(&self, ids: impl Iterator<Item = Cow<'i, str>>) {
         if self.documents.len() >= PREFETCH_FROM {
-            self.documents.prefetch(&Vec::from_iter(ids.map(|id| start(&id))), DocumentKey::start);
+            self.documents.prefetch(&Vec::from_iter(ids.map(|id| id_prefix(&id))), DocumentKey::prefix);
         }
     }
 
-    /// Validates a change of one document, which is now `found`; `None` deletes the document. (`blind` is a mutant:
-    /// unique indexes are not checked.)
+    /// Validates a change of one document, whose present version is `found`; `None` deletes the document. An undo sets
+    /// `skips_unique`, so that unique indexes are not checked, and so does a mutant.
     pub(super) fn prepare(
         &self,
         id: &str,
         found: Option<Found<'_>>,
         document: Option<Document>,
-        blind: bool,
+        skips_unique: bool,
     ) -> Result<PreparedChange, StoreError> {
         let (key, before) = found.unzip();
         let mut prepared = PreparedChange {
             id: key.map_or_else(|| id.into(), |key| key.id().clone()),
-            takes: document.as_ref().map_or(0, |document| size(id, document)),
-            gives: before.map_or(0, |held| size(id, &held.document)),
+            new_bytes: document.as_ref().map_or(0, |document| size(id, document)),
+            old_bytes: before.map_or(0, |stored| size(id, &stored.document)),
             keys: Vec::new(),
             document: None,
         };
@@ -144,20 +146,20 @@ impl Collection {
             self.indexes.iter().filter(|it| it.covers(id)).flat_map(|it| &*it.paths).collect();
         let both = before.zip(document.as_ref());
         if !names.is_empty() && both.is_none_or(|(old, new)| !names.are_same(old.document.as_bytes(), new.as_bytes())) {
-            let old = before.map(|held| held.document.fields(&names));
+            let old = before.map(|stored| stored.document.fields(&names));
             let new = document.as_ref().map(|document| document.fields(&names));
             for (at, index) in self.indexes.iter().enumerate().filter(|(_, index)| index.covers(id)) {
                 let keys = |value: &Option<LeanValue>| {
                     value.as_ref().map_or(Ok(IndexKeys::default()), |it| index.keys(id, it.root()))
                 };
                 let (old_keys, new_keys) = (keys(&old)?, keys(&new)?);
-                prepared.takes += new_keys.size();
-                prepared.gives += old_keys.size();
+                prepared.new_bytes += new_keys.size();
+                prepared.old_bytes += old_keys.size();
                 if old_keys == new_keys {
                     continue;
                 }
                 if let Some(new) = &new
-                    && !blind
+                    && !skips_unique
                     && let Some(holder) = index.holder(&old_keys, &new_keys)
                 {
                     return Err(index.violation(holder, new.root()));
@@ -169,23 +171,25 @@ impl Collection {
         Ok(prepared)
     }
 
-    /// Applies a prepared change, and returns how to take it back.
+    /// Applies a prepared change, and returns its undo record.
     pub(super) fn perform(&mut self, prepared: PreparedChange, at: u64, clock: u64) -> Undo {
-        let PreparedChange { id, document, keys, takes, gives } = prepared;
+        let PreparedChange { id, document, keys, new_bytes, old_bytes } = prepared;
         for (place, old, new) in keys {
             self.indexes[place].replace(&id, &old, new);
         }
         let undo = self.set(id, document.map(|document| StoredDocument { revision: at, written: clock, document }));
-        self.bytes = (self.bytes + takes).saturating_sub(gives);
+        self.bytes = (self.bytes + new_bytes).saturating_sub(old_bytes);
         self.changed = at;
         undo
     }
 
-    /// Takes back the last change.
+    /// Reverts the last change.
     pub(super) fn undo(&mut self, Undo { id, before, changed, .. }: Undo) {
         // Both versions of the document have passed the checks before.
-        if let Ok(change) = self.prepare(&id, self.find(&id), before.as_ref().map(|held| held.document.clone()), true) {
-            let (revision, written) = before.map_or((0, 0), |held| (held.revision, held.written));
+        if let Ok(change) =
+            self.prepare(&id, self.find(&id), before.as_ref().map(|stored| stored.document.clone()), true)
+        {
+            let (revision, written) = before.map_or((0, 0), |stored| (stored.revision, stored.written));
             self.perform(change, revision, written);
         }
         self.changed = changed;
@@ -193,15 +197,15 @@ impl Collection {
 
     /// Restarts the lifetime of a document after a write that left it unchanged.
     pub(super) fn renew(&mut self, id: &str, clock: u64) -> Option<Undo> {
-        let (key, held) = self.find(id).filter(|(_, held)| held.written != clock)?;
-        Some(self.set(key.id().clone(), Some(StoredDocument { written: clock, ..held.clone() })))
+        let (key, stored) = self.find(id).filter(|(_, stored)| stored.written != clock)?;
+        Some(self.set(key.id().clone(), Some(StoredDocument { written: clock, ..stored.clone() })))
     }
 
     /// Replaces or removes a document, and updates the hash and the expiry order. The caller updates the indexes.
-    fn set(&mut self, id: Arc<str>, held: Option<StoredDocument>) -> Undo {
-        let written = held.as_ref().map(|held| held.written);
-        let before = match held {
-            Some(held) => self.put(&id, held),
+    fn set(&mut self, id: Arc<str>, stored: Option<StoredDocument>) -> Undo {
+        let written = stored.as_ref().map(|stored| stored.written);
+        let before = match stored {
+            Some(stored) => self.put(&id, stored),
             None => self.documents.remove(DocumentKey::search(&id)),
         };
         if let Some(before) = &before {
@@ -214,25 +218,25 @@ impl Collection {
         Undo { collection: self.name.clone(), id, before, changed: self.changed }
     }
 
-    fn put(&mut self, id: &Arc<str>, held: StoredDocument) -> Option<StoredDocument> {
-        self.odd_names.add(&held.document);
-        self.hash = self.hash.wrapping_add(hash(id, &held));
+    fn put(&mut self, id: &Arc<str>, stored: StoredDocument) -> Option<StoredDocument> {
+        self.odd_names.add(&stored.document);
+        self.hash = self.hash.wrapping_add(hash(id, &stored));
         if self.options.expire_after_ms.is_some() {
-            self.by_age.insert((held.written, id.clone()), ());
+            self.by_age.insert((stored.written, id.clone()), ());
         }
-        self.documents.insert(id.clone().into(), held)
+        self.documents.insert(id.clone().into(), stored)
     }
 
     /// Adds a document from a snapshot.
-    pub(super) fn restore(&mut self, id: Arc<str>, held: StoredDocument) {
-        self.bytes += size(&id, &held.document);
-        self.put(&id, held);
+    pub(super) fn restore(&mut self, id: Arc<str>, stored: StoredDocument) {
+        self.bytes += size(&id, &stored.document);
+        self.put(&id, stored);
     }
 
     /// Builds the entries of the indexes from a snapshot, and reports what today's rules would have refused.
     pub(super) fn fill_indexes(&mut self) {
         for index in &mut self.indexes {
-            let filled = index.fill(self.documents.iter().map(|(key, held)| (key.id(), &held.document)));
+            let filled = index.fill(self.documents.iter().map(|(key, stored)| (key.id(), &stored.document)));
             self.bytes += index.bytes();
             let (collection, name) = (&self.name, &index.spec.name);
             if let Err(why) = filled {
@@ -274,9 +278,9 @@ impl Collection {
             let is_done = |key: &DocumentKey| through.as_ref().is_some_and(|through| key.id() <= through);
             let mut next = documents.from(is_done);
             let (mut read, mut added) = (0, 0);
-            for (id, held) in next.by_ref().take(step) {
-                added += index.take(id, &held.document, room - added);
-                read += held.document.len() as u64;
+            for (id, stored) in next.by_ref().take(step) {
+                added += index.add_next(id, &stored.document, room - added);
+                read += stored.document.len() as u64;
                 if index.has_failed() || read.max(added) >= BUILD_BYTES {
                     break;
                 }
@@ -319,7 +323,7 @@ impl Collection {
     #[cfg(feature = "lab")]
     pub(super) fn check_invariants(&self) {
         let mut rebuilt = Collection::new(self.name.clone(), self.options.clone(), self.created);
-        self.documents.iter().for_each(|(key, held)| rebuilt.restore(key.id().clone(), held.clone()));
+        self.documents.iter().for_each(|(key, stored)| rebuilt.restore(key.id().clone(), stored.clone()));
         rebuilt.indexes.extend(self.indexes.iter().map(|it| Index::unfilled((*it.spec).clone(), it.progress.clone())));
         rebuilt.fill_indexes();
         for (index, right) in self.indexes.iter().zip(&rebuilt.indexes) {
@@ -357,10 +361,10 @@ fn size(id: &str, document: &Document) -> u64 {
 }
 
 /// Hashes one document. The collection sums these hashes, so a change needs to hash only the changed document.
-fn hash(id: &str, held: &StoredDocument) -> u64 {
+fn hash(id: &str, stored: &StoredDocument) -> u64 {
     let name = crc32c::crc32c(id.as_bytes());
-    let text = crc32c::crc32c_append(name, held.document.as_bytes());
-    mix(u64::from(name) << 32 ^ u64::from(text) ^ mix(held.revision))
+    let text = crc32c::crc32c_append(name, stored.document.as_bytes());
+    mix(u64::from(name) << 32 ^ u64::from(text) ^ mix(stored.revision))
 }
 
 /// Spreads a value's bits (the finaliser of splitmix64).
@@ -368,4 +372,115 @@ pub(super) fn mix(mut value: u64) -> u64 {
     value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     value ^ (value >> 31)
+}
+
+/// The key of a document in its tree: the id, with a copy of its first bytes. They decide most comparisons, so a search seldom follows the pointer to the id,
+/// which in a large collection is a cache miss.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct DocumentKey {
+    prefix: u64,
+    id: Arc<str>,
+}
+
+/// Returns the first eight bytes, padded with zeros. Ids with different prefixes are in the order of their prefixes.
+fn id_prefix(id: &str) -> u64 {
+    let (mut bytes, length) = ([0; 8], id.len().min(8));
+    bytes[..length].copy_from_slice(&id.as_bytes()[..length]);
+    u64::from_be_bytes(bytes)
+}
+
+impl DocumentKey {
+    /// Returns a function that compares keys with `id`.
+    pub(super) fn search(id: &str) -> impl Fn(&DocumentKey) -> Ordering {
+        let wanted = id_prefix(id);
+        move |key| key.prefix.cmp(&wanted).then_with(|| (*key.id).cmp(id))
+    }
+
+    pub(super) fn prefix(&self) -> u64 {
+        self.prefix
+    }
+
+    pub(super) fn id(&self) -> &Arc<str> {
+        &self.id
+    }
+}
+
+impl From<Arc<str>> for DocumentKey {
+    fn from(id: Arc<str>) -> Self {
+        DocumentKey { prefix: id_prefix(&id), id }
+    }
+}
+
+impl Deref for DocumentKey {
+    type Target = Arc<str>;
+
+    fn deref(&self) -> &Arc<str> {
+        &self.id
+    }
+}
+
+/// Counts the field names in a collection that look like the syntax of paths, such as `PM2.5`, `Town, land` and `$ net`, by their
+/// hashes. Most collections have none, and so skip the check for [misread paths](super::misread_paths).
+///
+/// The counts follow from the documents alone, so they are in no snapshot, and equal on all replicas.
+#[derive(Clone, Default)]
+pub(super) struct OddNames(SharedTree<u32, u32>);
+
+impl OddNames {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.len() == 0
+    }
+
+    /// Returns false if no document has this odd name at any depth.
+    pub(super) fn may_have(&self, name: &str) -> bool {
+        let quoted = Value::from(name).to_string();
+        self.count(crc32c::crc32c(&quoted.as_bytes()[1..quoted.len() - 1])) > 0
+    }
+
+    pub(super) fn add(&mut self, document: &Document) {
+        for hash in odd_name_hashes(document) {
+            self.0.insert(hash, self.count(hash) + 1);
+        }
+    }
+
+    pub(super) fn remove(&mut self, document: &Document) {
+        if self.is_empty() {
+            return;
+        }
+        for hash in odd_name_hashes(document) {
+            match self.count(hash) {
+                ..=1 => self.0.remove(|it| it.cmp(&hash)),
+                count => self.0.insert(hash, count - 1),
+            };
+        }
+    }
+
+    fn count(&self, hash: u32) -> u32 {
+        self.0.get(|it| it.cmp(&hash)).map_or(0, |(_, count)| *count)
+    }
+}
+
+impl PartialEq for OddNames {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.iter().eq(other.0.iter())
+    }
+}
+
+fn odd_name_hashes(document: &Document) -> impl Iterator<Item = u32> {
+    let is_odd = |name: &&[u8]| name.starts_with(b"$") || name.iter().any(|byte| matches!(byte, b'.' | b','));
+    names(document.as_bytes()).take(NAMES_MAX).filter(is_odd).map(crc32c::crc32c)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_have_the_order_of_their_ids() {
+        let ids = ["a", "a\0", "a\0\0b", "ab", "abcdefgh", "abcdefgh\0", "abcdefghi", "abcdefgé", "b", "é"];
+        let key = |id: &str| DocumentKey::from(Arc::from(id));
+        for (a, b) in ids.iter().flat_map(|a| ids.map(|b| (*a, b))) {
+            assert_eq!([key(a).cmp(&key(b)), DocumentKey::search(b)(&key(a))], [a.cmp(b); 2], "{a:?} {b:?}");
+        }
+    }
 }

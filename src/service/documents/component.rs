@@ -2,20 +2,19 @@
 //! collections that are configured in the builder. While this node leads, the component drives document expiry
 //! and index builds.
 
-use super::by_filter;
-use super::calls::{CountRefusedUploads, ReadCommandOutcome, RunCommand, RunQuery};
+use super::calls::{
+    CountRefusedUploads, ReadCommandOutcome, RunCommand, RunQuery, StoreRead, StoreReadResult, WriteReceipt, answer,
+    built, committed, indexed, not_proposed, remembered,
+};
 use super::command::{CommandResult, StoreCommand};
+use super::configured::{ConfiguredCollections, HeldCall, NextStep};
 use super::encoding::encoded;
 use super::entry::{PreparedCommand, StoreEntry, UploadId};
 use super::error::{DocumentError, StoreError};
-use super::mistakes;
-use super::named::{HeldCall, Named, NextStep};
-use super::replies::{
-    StoreRead, StoreReadResult, WriteReceipt, answer, built, committed, indexed, not_proposed, remembered,
-};
 use super::store::DocumentState;
 use super::store_query::{MaintenanceNeeded, QueryAnswer, StoreQuery, WatchQuery};
 use super::upload::UploadQueue;
+use super::{by_filter, request_checks};
 use crate::base::error::{CallError, Fault};
 use crate::base::event::EventType;
 use crate::base::id::{Incarnation, Kind};
@@ -35,10 +34,10 @@ pub const CHANNEL: Kind = Kind::of(NAME);
 /// Larger entries are sent in parts. A log entry is limited to 1 MiB, including its header.
 const ENTRY_BYTES_MAX: usize = (1 << 20) - 128;
 /// How often the leader checks whether documents expire or indexes are being built.
-const CHORES_EVERY: Duration = Duration::from_millis(250);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of the component's own requests to the log. They are retried afterwards.
-const CHORES_TIMEOUT: Duration = Duration::from_secs(5);
-/// Held states are freed if no export has asked for a page for so long.
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The states that exports hold are freed after this time without a request for a page.
 const HOLD_TIME: Duration = Duration::from_secs(3600);
 
 impl Call for RunCommand {
@@ -106,28 +105,29 @@ pub enum LogAnswer {
     /// The collections of this replica; used to find configured collections that are missing.
     Existing(StoreRead),
     /// The outcome of creating a configured collection.
-    Named(Result<log::ProposalReply, CallError>),
+    CollectionCreated(Result<log::ProposalReply, CallError>),
     /// Whether documents expire or indexes are being built.
-    Chores(StoreRead),
+    Maintenance(StoreRead),
     /// The held states are freed.
     Released,
     /// The outcome of a [`StoreCommand::Pass`] with this measurement, and whether an index is being built.
     Passed(Measured, bool, Result<log::ProposalReply, CallError>),
 }
 
-/// See [the module](super).
+/// The document store's component on a node. The documents themselves are in [`DocumentState`], which the log owns.
 pub struct DocumentStore {
-    named: Named,
+    configured: ConfiguredCollections,
     /// Number of calls to this component.
-    asked: u64,
+    calls: u64,
     /// Number of calls that the log has not answered yet.
     waiting: u64,
     /// Number of document ids that this incarnation has generated.
-    given: u64,
-    leads: bool,
-    busy: bool,
+    generated_ids: u64,
+    is_leader: bool,
+    /// Whether a maintenance query or its [`StoreCommand::Pass`] is in flight.
+    is_maintaining: bool,
     /// While the disks are full: when the history may be shortened next.
-    next_forgetting: Option<Time>,
+    next_history_trim: Option<Time>,
     /// When the states of abandoned exports are freed.
     holds_end: Option<Time>,
     stopwatch: Stopwatch,
@@ -144,13 +144,13 @@ impl DocumentStore {
     /// Creates the component, which creates any missing `collections` at startup.
     pub fn new(collections: Vec<String>) -> Self {
         DocumentStore {
-            named: Named::new(collections),
-            asked: 0,
+            configured: ConfiguredCollections::new(collections),
+            calls: 0,
             waiting: 0,
-            given: 0,
-            leads: false,
-            busy: false,
-            next_forgetting: None,
+            generated_ids: 0,
+            is_leader: false,
+            is_maintaining: false,
+            next_history_trim: None,
             holds_end: None,
             stopwatch: Stopwatch::default(),
             uploads: UploadQueue::new(),
@@ -167,7 +167,7 @@ impl DocumentStore {
         DocumentStore { unix_ms, ..self }
     }
 
-    /// With a bug, for the tests to catch.
+    /// Switches on a mutant: a deliberate bug that the tests must find.
     #[cfg(feature = "lab")]
     pub fn planted(self, mutant: Option<super::Mutant>) -> Self {
         DocumentStore { mutant, ..self }
@@ -221,9 +221,10 @@ impl DocumentStore {
     fn finish_upload(&mut self, outcome: Result<WriteReceipt<CommandResult>, DocumentError>, cx: Cx<'_, '_>) {
         let Some((id, (_, reply))) = self.uploads.finish() else { return };
         reply.send(outcome, cx);
-        // The parts remain after a failure, and also if the log has answered a repeated key from its memory.
+        // Always discard the parts. They remain after a failure, and also if the log has answered a repeated idempotency key
+        // without applying the entry.
         let discard = log::Propose { channel: CHANNEL, command: StoreEntry::Discard(id).encode(), key: None };
-        cx.call_and_forget(discard, cx.now() + CHORES_TIMEOUT);
+        cx.call_and_forget(discard, cx.now() + MAINTENANCE_TIMEOUT);
         self.continue_upload(cx);
     }
 
@@ -273,7 +274,7 @@ impl DocumentStore {
     /// Runs one of the component's own queries on the local replica.
     fn query(&mut self, query: StoreQuery, signal: fn(StoreRead) -> LogAnswer, cx: Cx<'_, '_>) {
         self.waiting += 1;
-        let deadline = cx.now() + CHORES_TIMEOUT;
+        let deadline = cx.now() + MAINTENANCE_TIMEOUT;
         cx.call(visit(query, Consistency::Stale), deadline, move |answer| Signal::Answer(signal(answer)));
     }
 
@@ -310,7 +311,8 @@ impl DocumentStore {
                 Err(error) => self.finish_upload(Err(not_proposed("a large write was not transferred", error)), cx),
             },
             LogAnswer::Assembled(done) => self.finish_upload(committed(done), cx),
-            // Only a majority knows whether this replica lags, or the index comes from another store.
+            // The watch starts after an index that this replica has not applied. Either the replica lags, or the index comes from
+            // another store. A linearizable read tells which.
             LogAnswer::Watched(reply, watch, level, Ok(own)) if own.applied < watch.after => {
                 let read = move |reply, answer| LogAnswer::Read(reply, level, answer);
                 self.query_for(reply, StoreQuery::Watch(watch), Consistency::Linearizable, read, cx);
@@ -321,30 +323,30 @@ impl DocumentStore {
             }
             LogAnswer::Existing(answer) => match indexed(answer) {
                 Ok((_, QueryAnswer::Collections(stats))) => {
-                    self.named.found(&stats);
-                    self.create_named(cx);
+                    self.configured.found(&stats);
+                    self.create_configured(cx);
                 }
-                _ => self.named.repeat_later(),
+                _ => self.configured.retry_later(),
             },
-            LogAnswer::Named(done) => {
-                self.named.created(committed(done).map(drop));
-                self.create_named(cx);
+            LogAnswer::CollectionCreated(done) => {
+                self.configured.created(committed(done).map(drop));
+                self.create_configured(cx);
             }
             LogAnswer::Released => {}
-            LogAnswer::Chores(due) => match answer(due) {
-                Ok(QueryAnswer::Chores(chores)) => self.chores(chores, cx),
-                _ => self.busy = false,
+            LogAnswer::Maintenance(due) => match answer(due) {
+                Ok(QueryAnswer::Chores(needed)) => self.maintain(needed, cx),
+                _ => self.is_maintaining = false,
             },
             LogAnswer::Passed(measured, building, done) => {
-                self.busy = false;
+                self.is_maintaining = false;
                 let counted = committed(done).map(|receipt| receipt.value == CommandResult::Changed(true));
                 match counted {
                     Ok(true) => self.stopwatch.counted(measured),
                     _ => self.stopwatch.restart(),
                 }
-                // An index is built without a pause.
+                // Each entry continues an index build, so propose the next one at once, without waiting for the timer.
                 if building && counted.is_ok() {
-                    self.look(cx);
+                    self.check_maintenance(cx);
                 }
             }
         }
@@ -353,11 +355,11 @@ impl DocumentStore {
     // --- background work ---
 
     /// Continues to create the configured collections. Then answers the waiting calls.
-    fn create_named(&mut self, cx: Cx<'_, '_>) {
-        let deadline = cx.now() + CHORES_TIMEOUT;
-        match self.named.next_step() {
+    fn create_configured(&mut self, cx: Cx<'_, '_>) {
+        let deadline = cx.now() + MAINTENANCE_TIMEOUT;
+        match self.configured.next_step() {
             NextStep::ReadCollections => self.query(StoreQuery::Collections, LogAnswer::Existing, cx),
-            NextStep::Create(command) => self.propose(command.into_entry(), deadline, LogAnswer::Named, cx),
+            NextStep::Create(command) => self.propose(command.into_entry(), deadline, LogAnswer::CollectionCreated, cx),
             NextStep::Answer(calls) => {
                 for call in calls {
                     match call {
@@ -371,11 +373,11 @@ impl DocumentStore {
     }
 
     /// Repeats the last step if it failed, and answers the calls whose deadline has passed.
-    fn review_named(&mut self, cx: Cx<'_, '_>) {
-        if self.named.repeats() {
-            self.create_named(cx);
+    fn retry_configured(&mut self, cx: Cx<'_, '_>) {
+        if self.configured.take_retry() {
+            self.create_configured(cx);
         }
-        let (overdue, why) = self.named.overdue(cx.now());
+        let (overdue, why) = self.configured.overdue(cx.now());
         for call in overdue {
             let error = DocumentError::NotDone(why.clone());
             match call {
@@ -386,33 +388,34 @@ impl DocumentStore {
     }
 
     /// Queries the local replica for pending maintenance.
-    fn look(&mut self, cx: Cx<'_, '_>) {
+    fn check_maintenance(&mut self, cx: Cx<'_, '_>) {
         if self.holds_end.take_if(|end| *end <= cx.now()).is_some() {
             self.query(StoreQuery::ReleaseHeld, |_| LogAnswer::Released, cx);
         }
-        if self.leads && !self.busy {
-            self.busy = true;
-            self.query(StoreQuery::Chores, LogAnswer::Chores, cx);
+        if self.is_leader && !self.is_maintaining {
+            self.is_maintaining = true;
+            self.query(StoreQuery::Chores, LogAnswer::Maintenance, cx);
         }
     }
 
     /// Proposes [`StoreCommand::Pass`] if documents expire or indexes are being built.
-    fn chores(&mut self, chores: MaintenanceNeeded, cx: Cx<'_, '_>) {
-        // Snapshots hold the history, so a deleted document takes room until its copies there are gone.
-        if let Some(deletion) = chores.deletion.filter(|_| self.next_forgetting.is_some_and(|at| at <= cx.now())) {
-            self.next_forgetting = Some(cx.now() + CHORES_TIMEOUT);
-            cx.call_and_forget(forget_through(deletion), cx.now() + CHORES_TIMEOUT);
+    fn maintain(&mut self, needed: MaintenanceNeeded, cx: Cx<'_, '_>) {
+        // Snapshots contain the change history, and with it copies of deleted documents. On full disks, drop these copies, or a
+        // deletion would free no space.
+        if let Some(deletion) = needed.deletion.filter(|_| self.next_history_trim.is_some_and(|at| at <= cx.now())) {
+            self.next_history_trim = Some(cx.now() + MAINTENANCE_TIMEOUT);
+            cx.call_and_forget(forget_through(deletion), cx.now() + MAINTENANCE_TIMEOUT);
         }
-        let measured = self.stopwatch.measure(chores.clock_ms, cx.now());
-        // The answers to two checks may be a little closer to each other than the checks.
-        let is_due = u128::from(measured.passed) >= CHORES_EVERY.as_millis() / 2;
-        if !self.leads || !(chores.building || chores.expiring && is_due) {
-            self.busy = false;
+        let measured = self.stopwatch.measure(needed.clock_ms, cx.now());
+        // Two answers may arrive a little less than one interval apart, so half an interval counts as due.
+        let is_due = u128::from(measured.passed) >= MAINTENANCE_INTERVAL.as_millis() / 2;
+        if !self.is_leader || !(needed.building || needed.expiring && is_due) {
+            self.is_maintaining = false;
             return;
         }
         let command = StoreCommand::Pass { clock: measured.clock, passed: measured.passed };
-        let passed = move |done| LogAnswer::Passed(measured, chores.building, done);
-        self.propose(command.into_entry(), cx.now() + CHORES_TIMEOUT, passed, cx);
+        let passed = move |done| LogAnswer::Passed(measured, needed.building, done);
+        self.propose(command.into_entry(), cx.now() + MAINTENANCE_TIMEOUT, passed, cx);
     }
 }
 
@@ -429,20 +432,21 @@ pub(crate) fn forget_through(deletion: u64) -> log::Propose {
 impl Answers<RunCommand> for DocumentStore {
     fn answer(&mut self, call: RunCommand, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
         let reply = reply.limited(call.key.map(|_| cx.now() + log::KEYED_TIMEOUT_MAX));
-        let Some((call, reply)) = self.named.hold_command(call, reply) else { return };
-        self.asked += 1;
+        let Some((call, reply)) = self.configured.hold_command(call, reply) else { return };
+        self.calls += 1;
         let RunCommand { command, key, fence } = call;
-        if let Err((step, why)) = mistakes::check_command(&command) {
+        if let Err((step, why)) = request_checks::check_command(&command) {
             return reply.send(Err(DocumentError::Refused { at: 0, step, why }), cx);
         }
-        // The key belongs to the command as the user sent it: each attempt gives new ids.
+        // Hash the command before ids are added. Each attempt generates new ids, and a retry must still match its key.
         let checks = EntryChecks { key: key.map(|key| RequestKey::new(key, &encoded(&command))), fence };
         let prepared =
-            match PreparedCommand::new(command, (self.unix_ms)(cx.now()), || next_id(cx.me(), &mut self.given)) {
+            match PreparedCommand::new(command, (self.unix_ms)(cx.now()), || next_id(cx.me(), &mut self.generated_ids))
+            {
                 Ok(prepared) => prepared,
                 Err((step, why)) => return reply.send(Err(DocumentError::Refused { at: 0, step, why }), cx),
             };
-        let Some(query) = by_filter::question(&prepared.command) else {
+        let Some(query) = by_filter::match_query(&prepared.command) else {
             return self.commit(prepared, checks, reply, cx);
         };
         let matched = move |reply, found| LogAnswer::Matched { prepared: Box::new(prepared), checks, reply, found };
@@ -457,7 +461,7 @@ impl Answers<ReadCommandOutcome> for DocumentStore {
         reply: Reply<ReadCommandOutcome>,
         cx: Cx<'_, '_>,
     ) {
-        self.asked += 1;
+        self.calls += 1;
         self.waiting += 1;
         cx.call(log::ReadOutcome { key }, reply.deadline(), |answer| Signal::Answer(LogAnswer::Outcome(reply, answer)));
     }
@@ -465,10 +469,10 @@ impl Answers<ReadCommandOutcome> for DocumentStore {
 
 impl Answers<RunQuery> for DocumentStore {
     fn answer(&mut self, call: RunQuery, reply: Reply<RunQuery>, cx: Cx<'_, '_>) {
-        let Some((call, reply)) = self.named.hold_query(call, reply) else { return };
-        self.asked += 1;
+        let Some((call, reply)) = self.configured.hold_query(call, reply) else { return };
+        self.calls += 1;
         let RunQuery { query, level } = call;
-        if let Err(why) = mistakes::check_query(&query) {
+        if let Err(why) = request_checks::check_query(&query) {
             return reply.send(Err(why.into()), cx);
         }
         if let StoreQuery::Watch(watch) = &query {
@@ -484,10 +488,10 @@ impl Answers<RunQuery> for DocumentStore {
 
 /// Generates a unique id from the incarnation number, the node id and a counter. The ids of one incarnation sort
 /// in the order of their creation.
-fn next_id(me: Incarnation, given: &mut u64) -> String {
-    *given += 1;
+fn next_id(me: Incarnation, generated: &mut u64) -> String {
+    *generated += 1;
     let mut id = String::with_capacity(32);
-    for (value, digits) in [(me.number.0, 10), (me.node.0, 13), (*given, 8)] {
+    for (value, digits) in [(me.number.0, 10), (me.node.0, 13), (*generated, 8)] {
         for digit in (0..digits).rev() {
             const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
             id.push(char::from(DIGITS[(value >> (5 * digit) & 31) as usize]));
@@ -500,7 +504,7 @@ fn next_id(me: Incarnation, given: &mut u64) -> String {
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Timer {
     /// Checks for pending maintenance.
-    Chores,
+    Maintenance,
     /// Continues a large write after a pause.
     NextPart,
 }
@@ -540,24 +544,24 @@ impl NetComponent for DocumentStore {
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
             Input::Started(_) => {
-                if self.named.missing().next().is_some() {
-                    self.create_named(cx);
+                if self.configured.missing().next().is_some() {
+                    self.create_configured(cx);
                 }
-                cx.set_timer(Timer::Chores, CHORES_EVERY);
+                cx.set_timer(Timer::Maintenance, MAINTENANCE_INTERVAL);
             }
             Input::Signal(Signal::Answer(signal)) => self.log_answered(signal, cx),
             Input::Signal(Signal::Timer(Timer::NextPart)) => self.continue_upload(cx),
             Input::Event(event) => {
                 if let Some(LogLeader { node, .. }) = event.get::<LogLeader>() {
-                    self.leads = *node == Some(cx.me().node);
+                    self.is_leader = *node == Some(cx.me().node);
                 } else if let Some(disks) = event.get::<DisksFull>() {
-                    self.next_forgetting = disks.are_full.then_some(cx.now());
+                    self.next_history_trim = disks.are_full.then_some(cx.now());
                 }
             }
-            Input::Signal(Signal::Timer(Timer::Chores)) => {
-                cx.set_timer(Timer::Chores, CHORES_EVERY);
-                self.review_named(cx);
-                self.look(cx);
+            Input::Signal(Signal::Timer(Timer::Maintenance)) => {
+                cx.set_timer(Timer::Maintenance, MAINTENANCE_INTERVAL);
+                self.retry_configured(cx);
+                self.check_maintenance(cx);
             }
             _ => {}
         }
@@ -565,8 +569,8 @@ impl NetComponent for DocumentStore {
     }
 
     fn inspect(&self, into: &mut Inspection) {
-        into.row("asked", format!("{}, waiting {}", self.asked, self.waiting));
-        let missing: Vec<&str> = self.named.missing().collect();
+        into.row("asked", format!("{}, waiting {}", self.calls, self.waiting));
+        let missing: Vec<&str> = self.configured.missing().collect();
         if !missing.is_empty() {
             into.row("collections to be created", missing.join(", "));
         }

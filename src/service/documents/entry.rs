@@ -124,7 +124,8 @@ impl StoreEntry {
         let stores = |write: &Write| {
             write.patch().is_some() || matches!(write, Write::Insert(_) | Write::Replace(..) | Write::Upsert(_))
         };
-        // Programs create their collections and indexes at each start, and a snapshot has only their descriptions.
+        // Creating collections and indexes must work on full disks, because programs do it at each start. It takes little space:
+        // a snapshot has only their descriptions.
         matches!(&prepared.command, StoreCommand::Write(writes) if writes.iter().any(|it| stores(&it.write)))
     }
 
@@ -134,7 +135,8 @@ impl StoreEntry {
         // A `Command` with a large pattern is unreadable, and only compiling shows the size. The later forms allow such
         // patterns, so a replica needs to compile theirs only if it tests a document.
         let entry = if matches!(fields, [4 | 6, ..]) { query::deferred(parse) } else { parse() };
-        // The parsers of lower levels fail at these commands.
+        // A replica of a lower cluster level cannot parse these commands in an older variant. All replicas must decide alike, so
+        // they count as unreadable here, too.
         entry.filter(|entry| match entry {
             StoreEntry::Command(it) if it.command.has_large_condition() => false,
             StoreEntry::Command(it) | StoreEntry::LargeCondition(it) => !it.command.has_dollar_name(),

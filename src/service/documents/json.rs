@@ -4,7 +4,7 @@
 //!
 //! | feature | effect on [`Value`] | here |
 //! |---|---|---|
-//! | `raw_value` | parses the string behind a special key as JSON, with a fresh depth limit | no key is special |
+//! | `raw_value` | parses the string under a special key as JSON, with a fresh depth limit | no key is special |
 //! | `arbitrary_precision` | keeps all digits, and has a special key for numbers | 64-bit integers and doubles |
 //! | `preserve_order` | keeps fields in the order of their insertion | fields are sorted by name |
 //!
@@ -112,7 +112,7 @@ pub(super) fn sorted(fields: &Map<String, Value>) -> Cow<'_, Map<String, Value>>
 }
 
 struct ValueReader<'a> {
-    /// Present behind [`NUMBER_KEY`]. The reader sets it if the map around the value only stands for a number.
+    /// Present for the value of [`NUMBER_KEY`]. The reader sets it if the map around the value only stands for a number.
     is_number: Option<&'a mut bool>,
 }
 
@@ -183,7 +183,7 @@ impl<'de> Visitor<'de> for ValueReader<'_> {
     }
 
     fn visit_string<E: Error>(self, value: String) -> Result<Value, E> {
-        // Only the digits of a number arrive as an owned string behind a borrowed key.
+        // Only the digits of a number arrive as an owned string after a borrowed key.
         let Some(is_number) = self.is_number else { return Ok(value.into()) };
         let Ok(number) = value.parse() else { return Ok(value.into()) };
         *is_number = true;

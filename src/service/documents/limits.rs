@@ -26,21 +26,21 @@ pub struct StoreLimits {
     pub mutant: Option<Mutant>,
 }
 
-/// Bugs for the tests to catch.
+/// Deliberate bugs that the tests must find.
 #[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Mutant {
-    /// Indexes are not kept up when a document is replaced or patched.
+    /// Indexes are not updated when a document is replaced or patched.
     IndexStale,
-    /// A unique index keeps nothing out.
+    /// A unique index accepts duplicates.
     UniqueBlind,
-    /// A batch that is refused is not taken back.
+    /// A batch that is refused is not rolled back.
     HalfBatch,
-    /// A watch goes on one index too late.
+    /// A watch resumes one index too late.
     WatchLate,
     /// Linearizable reads are answered from whatever this replica has.
     ReadStale,
-    /// Pages show the state as it is, not as it was.
+    /// Later pages show the present state, and not that of the first page.
     CursorUnpinned,
     /// A write by filter ignores documents that changed since the filter was evaluated.
     FilterUnchecked,

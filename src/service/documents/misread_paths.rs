@@ -11,13 +11,12 @@
 //!
 //! The reverse mistake, `price\.net` for `net` inside `price`, is checked only in each match of a write.
 //!
-//! Because of the last row, other rules need a new level.
+//! The check in the last row is part of `apply`, so changing these rules needs a new cluster level.
 
-use super::collection::{Collection, Collections};
+use super::collection::{Collection, Collections, OddNames};
 use super::command::{BatchWrite, StoreCommand, Write};
 use super::document::Document;
 use super::error::StoreError;
-use super::odd_names::OddNames;
 use super::query::text::WantedFields;
 use super::query::{Filter, Path};
 use super::store_query::{Find, Selector, StoreQuery};
@@ -30,17 +29,20 @@ use std::collections::BTreeSet;
 const JOINED_MAX: usize = 8;
 const TWINS_MAX: usize = 8;
 /// The most paths of one request that cause a search.
-const DOUBTS_MAX: usize = 32;
+const SUSPECTS_MAX: usize = 32;
 
 /// The paths of a request that may be misread, each with a twin.
 #[derive(Default)]
-pub(super) struct Doubts {
+pub(super) struct SuspectPaths {
+    /// Paths such as `PM2.5`, which may lack an escape.
     lack_backslash: BTreeSet<(Path, Path)>,
+    /// Paths such as `price\.net`, which may have a needless escape.
     have_backslash: BTreeSet<(Path, Path)>,
 }
 
-impl Doubts {
-    /// Reads no document. `listed` are the paths that may come from a list with commas, in its order.
+impl SuspectPaths {
+    /// Finds the suspects by the collection's odd names, without reading a document. `listed` are the paths that may come from a
+    /// comma-separated list, in its order: neighbours there may be the halves of one name with a comma.
     fn new(odd: &OddNames, single: &[Path], listed: &[Path]) -> Self {
         let all = BTreeSet::from_iter(single.iter().chain(listed));
         let mut pairs = Vec::new();
@@ -59,11 +61,14 @@ impl Doubts {
                 pairs.extend(parts.iter().map(|path| (path, Path::of_names([name]))));
             }
         }
-        let doubts = pairs.into_iter().filter(|(_, twin)| !all.contains(twin)).take(DOUBTS_MAX);
-        Doubts { lack_backslash: doubts.map(|(path, twin)| (path.clone(), twin)).collect(), ..Doubts::default() }
+        let suspects = pairs.into_iter().filter(|(_, twin)| !all.contains(twin)).take(SUSPECTS_MAX);
+        SuspectPaths {
+            lack_backslash: suspects.map(|(path, twin)| (path.clone(), twin)).collect(),
+            ..SuspectPaths::default()
+        }
     }
 
-    /// Returns the name of a query's collection and the doubts, if there are any.
+    /// Returns the name of a query's collection and its suspect paths, if there are any.
     pub(super) fn of_query<'q>(collections: &Collections, query: &'q StoreQuery) -> Option<(&'q str, Self)> {
         let (StoreQuery::Get { collection: name, .. }
         | StoreQuery::Find(name, Find { cursor: None, .. })
@@ -89,8 +94,8 @@ impl Doubts {
             StoreQuery::Group(_, find, grouping) => (find.filter.full_paths(), grouping.paths().cloned().collect()),
             _ => return None,
         };
-        let doubts = Doubts::new(odd, &single, &listed);
-        (!doubts.is_empty()).then_some((name.as_str(), doubts))
+        let suspects = SuspectPaths::new(odd, &single, &listed);
+        (!suspects.is_empty()).then_some((name.as_str(), suspects))
     }
 
     pub(super) fn of_selector(collection: &Collection, selector: &Selector) -> Self {
@@ -100,15 +105,15 @@ impl Doubts {
         };
         let (odd, mut have_backslash) = (collection.odd_names(), BTreeSet::new());
         for path in
-            single.iter().chain(&listed).filter(|path| path.names().any(|name| name.contains('.'))).take(DOUBTS_MAX)
+            single.iter().chain(&listed).filter(|path| path.names().any(|name| name.contains('.'))).take(SUSPECTS_MAX)
         {
             let split = Path::of_names(path.names().flat_map(|name| name.split('.')));
             let twins = dotted_twins(odd, &split).into_iter().chain([split]);
             let unnamed = twins.filter(|twin| !single.contains(twin) && !listed.contains(twin));
             have_backslash.extend(unnamed.map(|twin| (path.clone(), twin)));
         }
-        let others = if odd.is_empty() { Doubts::default() } else { Doubts::new(odd, &single, &listed) };
-        Doubts { have_backslash, ..others }
+        let others = if odd.is_empty() { SuspectPaths::default() } else { SuspectPaths::new(odd, &single, &listed) };
+        SuspectPaths { have_backslash, ..others }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -117,14 +122,14 @@ impl Doubts {
 
     /// Refuses a path that is misread in the collection. May read all documents.
     pub(super) fn check_all(&self, collection: &Collection, work: &mut Work) -> Result<(), StoreError> {
-        self.lack_backslash.iter().try_for_each(|doubt| {
-            check(doubt, documents(collection).take_while(|it| work.proceed(it.len() as u64 / COPY_SPEED).is_ok()))
+        self.lack_backslash.iter().try_for_each(|suspect| {
+            check(suspect, documents(collection).take_while(|it| work.proceed(it.len() as u64 / COPY_SPEED).is_ok()))
         })
     }
 
     /// Refuses a path that is misread in this document.
     pub(super) fn check_one(&self, document: &Document) -> Result<(), StoreError> {
-        self.lack_backslash.iter().chain(&self.have_backslash).try_for_each(|doubt| check(doubt, [document]))
+        self.lack_backslash.iter().chain(&self.have_backslash).try_for_each(|suspect| check(suspect, [document]))
     }
 }
 
@@ -134,9 +139,9 @@ pub(super) fn check_command(collections: &Collections, command: &StoreCommand) -
     let mut work = Work::new(WRITE_BYTES_MAX);
     let mut check_in = |collection: &Collection, id: Option<&str>, single: &[Path], listed: &[Path]| {
         let own = id.and_then(|id| collection.get(id)).map(|held| &held.document);
-        Doubts::new(collection.odd_names(), single, listed).lack_backslash.iter().try_for_each(|doubt| {
+        SuspectPaths::new(collection.odd_names(), single, listed).lack_backslash.iter().try_for_each(|suspect| {
             let all = own.into_iter().chain(documents(collection));
-            check(doubt, all.take_while(|document| work.add(document.len() as u64).is_ok()))
+            check(suspect, all.take_while(|document| work.add(document.len() as u64).is_ok()))
         })
     };
     match command {

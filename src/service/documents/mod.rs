@@ -1,5 +1,9 @@
-//! Collections of documents, replicated on all voters: a state machine of the
-//! [replicated log](crate::protocol::replicated_log).
+//! A replicated store of JSON documents, with filters and patches in the style of MongoDB, indexes, and watches.
+//!
+//! **Idea.** The store is one state machine of the [replicated log](crate::protocol::replicated_log), and each voter has all
+//! documents in memory. Whatever is slow or not deterministic happens before the log, on the node that receives the request: it
+//! checks the request, generates ids, reads the clock and evaluates filters. Collections are copy-on-write trees, so long queries,
+//! cursors and snapshots keep reading an old state while writes go on.
 //!
 //! ```text
 //!   insert, replace, patch, delete, a batch -> one entry of the log -> all or nothing
@@ -12,6 +16,24 @@
 //! atomically, at the same index on every replica. Reads are linearizable unless the caller requests a weaker
 //! [`Consistency`](crate::protocol::replicated_log::Consistency); each answer includes its index.
 //! Replicas compare hashes of their states, and a replica that differs stops.
+//!
+//! **Parts.** Only `api` and `http` do I/O. The rest is the pure core.
+//!
+//! | part | contents |
+//! |---|---|
+//! | [`api`] | for programs: the settings and builder calls of a node, and the handle of a running node |
+//! | `http` | the REST API and its client |
+//! | `component` `calls` `configured` | passes calls to the log, and drives the leader's maintenance; the calls and their replies; creates the builder's collections |
+//! | `request_checks` `misread_paths` | refuse requests that are valid, but would give another result than their author expects |
+//! | `command` `store_query` `document` `error` | commands, queries and their answers, documents, errors |
+//! | `entry` `encoding` `upload` `preparation` | log entries; large entries in parts; compiling their regular expressions on a worker |
+//! | `store` `snapshot` `limits` `work` | the state machine, its snapshots, its limits, and the work that one request may cause |
+//! | `transaction` `by_filter` | atomic writes; writes by filter |
+//! | `collection` `index` `change_log` | the data: documents by id, secondary indexes, and the newest changes for watches |
+//! | `query_plan` `search` `cursor` | chooses an access path; runs a query; keeps states for pagination |
+//! | [`query`] | the query language: filters, sorts, projections, patches, and the order of values |
+//! | `compact` `json` | the stored form of JSON; parsing that does not depend on the features of `serde_json` |
+//! | `old_data` | replays the log entries of the release 4a6ecef |
 //!
 //! **Errors** report an effect: *done*, *not done* or *unknown* ([`DocumentError::effect`]). If a write has an
 //! idempotency key, its outcome can be read later ([`ReadCommandOutcome`]). Repeating the write with the same key
@@ -54,25 +76,6 @@
 //! | UpdateInfo, syncing of joining nodes (planned) | automatic, through the replicated log |
 //! | Stats | [`StoreQuery::Collections`], and the node's `stats` |
 //! | Encrypt | another service, steganography |
-//!
-//! | file | contents |
-//! |---|---|
-//! | [`query`] | filters, sorts, projections, patches, and the order of values |
-//! | `document` `document_key` `command` `filtered_write` `store_query` `error` | documents, commands, queries, errors |
-//! | `collection` `index` | documents of a collection, and keys of their values |
-//! | `query_plan` `index_scan` `search` | access paths; reading an index in any direction; matching and sorting |
-//! | `query_answer` `results` `cursor` | queries; pages, groups and distinct values; pagination |
-//! | `entry` `encoding` `upload` `preparation` | log entries; large entries in parts; compiling their patterns on a worker |
-//! | `old_data` | entries of 4a6ecef: by its own rules; in a log that c7e58cf has continued |
-//! | `json` | reads JSON, independently of the features of `serde_json` |
-//! | `odd_names` `misread_paths` | names such as `PM2.5`; the refusal of paths that miss them |
-//! | `mistakes` `date_checks` | the refusal of new requests that are valid, but would give a wrong result |
-//! | `typed` | documents from the types of a program |
-//! | `name_letters` | the characters that a replica takes in a name |
-//! | `change_log` | the newest changes, for watches |
-//! | `transaction` `by_filter` | atomic writes; writes by filter |
-//! | `store` `snapshot` `limits` `work` | the state machine, its snapshots, its limits |
-//! | `calls` `component` `replies` `named` | the calls of a node, and the leader's maintenance work |
 
 pub mod api;
 mod by_filter;
@@ -82,66 +85,53 @@ mod collection;
 mod command;
 pub(crate) mod compact;
 mod component;
+mod configured;
 mod cursor;
-mod date_checks;
 mod document;
-mod document_key;
 mod encoding;
 mod entry;
 mod error;
-mod filtered_write;
 #[cfg(feature = "http")]
 pub mod http;
 mod index;
-mod index_scan;
 pub(crate) mod json;
 mod limits;
 mod misread_paths;
-mod mistakes;
-mod name_letters;
-mod named;
-mod odd_names;
 mod old_data;
 mod preparation;
 pub mod query;
-mod query_answer;
 mod query_plan;
-mod replies;
-mod results;
+mod request_checks;
 mod search;
 mod snapshot;
 mod store;
 mod store_query;
 mod transaction;
-mod typed;
 mod upload;
 mod work;
 
 #[cfg(all(feature = "cli", feature = "http"))]
 pub(crate) use by_filter::WRITTEN_MAX;
-pub use calls::{CountRefusedUploads, ReadCommandOutcome, RunCommand, RunQuery};
+pub use calls::{CountRefusedUploads, ReadCommandOutcome, RunCommand, RunQuery, StoreReadResult, WriteReceipt};
+pub(crate) use command::next_batch_key;
 pub use command::{
-    BatchWrite, COLLECTIONS_MAX, CollectionOptions, CommandOutcome, CommandResult, INDEX_FIELDS_MAX, INDEXES_MAX,
-    IndexSpec, NAME_BYTES_MAX, STEPS_MAX, StoreCommand, Write, Written, check_name,
+    BatchWrite, COLLECTIONS_MAX, CollectionOptions, CommandOutcome, CommandResult, FindAndUpdate, INDEX_FIELDS_MAX,
+    INDEXES_MAX, IndexSpec, NAME_BYTES_MAX, Returned, STEPS_MAX, StoreCommand, Write, WriteMany, Written, check_name,
 };
 pub(crate) use component::forget_through;
 pub use component::{CHANNEL, DocumentStore, NAME, Timer};
-pub use document::{DOCUMENT_BYTES_MAX, Document, ID_BYTES_MAX};
+pub use document::{AsDocument, DOCUMENT_BYTES_MAX, Document, ID_BYTES_MAX};
 pub use entry::BATCH_BYTES_MAX;
 pub use error::{DocumentError, StoreError};
-pub(crate) use filtered_write::next_batch_key;
-pub use filtered_write::{FindAndUpdate, Returned, WriteMany};
 #[cfg(feature = "lab")]
 pub use limits::Mutant;
 pub use limits::StoreLimits;
-pub use replies::{StoreReadResult, WriteReceipt};
 pub use store::DocumentState;
 pub use store_query::{
     ANSWER_MAX, Access, ChangeKind, CollectionStats, DocumentChange, DocumentChanges, DocumentPage, EXAMINED_DEFAULT,
     Find, FoundDocument, IndexState, IndexStats, LIMIT_DEFAULT, MaintenanceNeeded, Matched, QueryAnswer, QueryPlan,
     SKIP_MAX, Selector, StoreQuery, StoreStats, WatchQuery,
 };
-pub use typed::AsDocument;
 pub use work::QUERY_BYTES_MAX;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Compiles the patterns of a committed entry on the worker pool, before the log applies the entry.
+//! Compiles the regular expressions (patterns) of a committed entry on the worker pool, before the log applies the entry.
 //!
 //! The log applies entries on the thread that sends its heartbeats, and the patterns of one entry can take as long to
 //! compile as an election timeout. Preparing changes only the speed: an entry has the same result without it.

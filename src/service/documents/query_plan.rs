@@ -5,8 +5,7 @@
 
 use super::collection::{Collection, StoredDocument};
 use super::error::StoreError;
-use super::index::{BuildProgress, Index};
-use super::index_scan::IndexScan;
+use super::index::{BuildProgress, Index, IndexScan};
 use super::query::order::{encode_text, encoded_len};
 use super::query::{Direction, Filter, KeyRanges, LISTED_MAX, Path, Range, Sort, TERMS_MAX};
 use super::store_query::Access;

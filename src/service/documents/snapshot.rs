@@ -2,10 +2,9 @@
 //! not stored; they are rebuilt from the documents.
 
 use super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
-use super::collection::{Collection, Collections, StoredDocument};
+use super::collection::{Collection, Collections, DocumentKey, StoredDocument};
 use super::command::{CollectionOptions, IndexSpec};
 use super::document::Document;
-use super::document_key::DocumentKey;
 use super::encoding::encoded_size;
 use super::index::{BuildProgress, Index};
 use super::upload::StagedUploads;
@@ -19,7 +18,7 @@ use std::sync::Arc;
 
 /// Version of the snapshot format. Snapshots with a newer version are rejected.
 const FORMAT: u32 = 2;
-/// About so many bytes of documents are encoded at once.
+/// Approximate size of the documents that are encoded at once, in bytes.
 const RUN_BYTES: usize = 64 << 10;
 
 #[derive(Serialize, Deserialize)]
@@ -68,7 +67,7 @@ impl SnapshotItem {
     }
 }
 
-/// [`SnapshotItem::Document`] with borrowed fields, behind the number of that variant.
+/// [`SnapshotItem::Document`] with borrowed fields, preceded by the number of that variant.
 type DocumentItem<'a> = (u8, &'a str, u64, u64, &'a [u8]);
 const DOCUMENT_ITEM: u8 = 2;
 
@@ -224,8 +223,8 @@ impl ContentReader {
             }
             SnapshotItem::Change { index, collection, what } => {
                 keep(store, open.take());
-                let told = told(store, index, collection, what);
-                store.history.append(told);
+                let change = restored_change(store, index, collection, what);
+                store.history.append(change);
             }
         }
         Ok(())
@@ -244,7 +243,7 @@ fn keep(store: &mut SnapshotContent, collection: Option<Collection>) {
 }
 
 /// Restores a change. Shares the document with the state if the document is still current.
-fn told(store: &SnapshotContent, index: u64, collection: String, what: SnapshotChange) -> LoggedChange {
+fn restored_change(store: &SnapshotContent, index: u64, collection: String, what: SnapshotChange) -> LoggedChange {
     let state = store.collections.get(&*collection);
     let collection = state.map_or_else(|| collection.into(), |state| state.name.clone());
     let what = match what {

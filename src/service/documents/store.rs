@@ -1,28 +1,38 @@
 //! The state machine: the collections, the newest changes and the store's clock.
+//!
+//! `apply` must give the same result on every replica, and again in every later release that replays the log. Queries may differ in
+//! where they run: a short one runs on the log's thread, and a long one on the worker pool, with a clone of its collection.
 
 use super::change_log::{ChangeLog, LARGE_DOCUMENT, LoggedChange, LoggedChangeKind};
-use super::collection::{Collection, Collections, mix};
+use super::collection::{Collection, Collections, StoredDocument, mix};
 use super::command::{
     COLLECTIONS_MAX, CollectionOptions, CommandOutcome, CommandResult, INDEXES_MAX, IndexSpec, StoreCommand,
 };
-use super::cursor::PinnedStates;
-use super::encoding::encoded;
+use super::cursor::{Cursor, HoldEnd, PinnedStates};
+use super::document::DOCUMENT_BYTES_MAX;
+use super::encoding::{encoded, encoded_size, encoded_with_capacity};
 use super::entry::{FORMAT, PreparedCommand, StoreEntry};
 use super::error::StoreError;
 use super::index::{BuildProgress, Index};
 use super::limits::StoreLimits;
-use super::misread_paths;
+use super::misread_paths::{self, SuspectPaths};
 use super::old_data::first_format;
 use super::old_data::first_release::{self, FirstStore};
 use super::preparation::PreparedEntry;
+use super::query::{Path, Projection, Sort};
+use super::search::{self, PageStart, Search};
 use super::snapshot::{ContentReader, SnapshotContent};
-use super::store_query::{QueryAnswer, StoreQuery};
+use super::store_query::{
+    ANSWER_BYTES, ANSWER_MAX, DocumentChanges, EXAMINED_DEFAULT, Find, FoundDocument, IndexState, MaintenanceNeeded,
+    QueryAnswer, StoreQuery, StoreStats,
+};
 use super::transaction::Transaction;
 use super::upload::StagedUploads;
-use super::work::{WRITE_BYTES_MAX, Work};
+use super::work::{IN_PLACE_BYTES, WRITE_BYTES_MAX, Work};
+use super::{by_filter, request_checks};
 use crate::base::lifetime;
 use crate::protocol::replicated_log::{
-    LogId, MachineReader, Preparation, QueryOutcome, SnapshotWork, StateMachine, read_items,
+    Allowance, LogId, MachineReader, Preparation, QueryJob, QueryOutcome, SnapshotWork, StateMachine, read_items,
 };
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -30,8 +40,12 @@ use std::sync::Arc;
 
 /// Maximum number of documents per collection that expire with one log entry.
 const EXPIRED_MAX: usize = 1000;
-/// The log has about so much room for each key.
+/// Approximate number of bytes that the log can keep of the reply for each idempotency key.
 const SHORT_REPLY_BYTES_MAX: usize = 32;
+/// Maximum size of the documents that one query reads by their ids, in bytes.
+const GET_BYTES_MAX: usize = DOCUMENT_BYTES_MAX + ANSWER_BYTES;
+/// Factor by which matching a regular expression can be slower than its counted work says.
+const PATTERN_SLOWDOWN: u64 = 16;
 
 /// The replicated state machine of the document store.
 #[derive(Default)]
@@ -39,18 +53,18 @@ pub struct DocumentState {
     pub(super) limits: StoreLimits,
     pub(super) collections: Collections,
     /// Size of all collections in bytes, as counted against the budget.
-    pub(super) bytes: u64,
-    pub(super) history: ChangeLog,
+    bytes: u64,
+    history: ChangeLog,
     /// The clock by which documents expire, in milliseconds. See [`crate::base::lifetime`].
     pub(super) clock: u64,
     /// Bytes written since this state was created or restored. Measures the age of pins.
-    pub(super) written: u64,
+    written: u64,
     /// Not part of the replicated state. A `RefCell`, because queries add pins; they run on the same thread as writes.
-    pub(super) pins: RefCell<PinnedStates>,
-    pub(super) uploads: StagedUploads,
+    pins: RefCell<PinnedStates>,
+    uploads: StagedUploads,
     /// Not part of the replicated state.
     prepared: PreparedEntry,
-    /// Whether an entry of the first format may have had another effect than before.
+    /// Whether an entry of the release 4a6ecef may have had another effect than in that release. The replica then stops.
     is_incompatible: bool,
     /// See [`StateMachine::undecodable`]. Not part of the replicated state.
     undecodable: u64,
@@ -70,11 +84,11 @@ impl DocumentState {
         DocumentState { limits, ..DocumentState::default() }
     }
 
-    pub(super) fn recount(&mut self) {
+    fn recount(&mut self) {
         self.bytes = self.collections.values().map(|collection| collection.bytes).sum();
     }
 
-    pub(super) fn collection(&self, name: &str) -> StoreResult<&Arc<Collection>> {
+    fn collection(&self, name: &str) -> StoreResult<&Arc<Collection>> {
         self.collections.get(name).ok_or_else(|| StoreError::NoCollection(name.to_string()))
     }
 
@@ -84,7 +98,7 @@ impl DocumentState {
     }
 
     /// Captures the current state.
-    fn image(&self) -> SnapshotContent {
+    fn snapshot_content(&self) -> SnapshotContent {
         SnapshotContent {
             clock: self.clock,
             collections: self.collections.clone(),
@@ -171,7 +185,7 @@ impl DocumentState {
                 changed(Ok(counted))
             }
         };
-        self.build(at);
+        self.continue_index_build(at);
         outcome
     }
 
@@ -192,8 +206,8 @@ impl DocumentState {
 
     fn drop_collection(&mut self, at: u64, name: &str) -> bool {
         let Some(dropped) = self.collections.remove(name) else { return false };
-        let told = LoggedChange { index: at, collection: dropped.name.clone(), what: LoggedChangeKind::Dropped };
-        self.history.push(told, &self.limits);
+        let change = LoggedChange { index: at, collection: dropped.name.clone(), what: LoggedChangeKind::Dropped };
+        self.history.push(change, &self.limits);
         self.recount();
         true
     }
@@ -235,7 +249,7 @@ impl DocumentState {
 
     /// Continues the first unfinished index build. Each log entry adds a limited number of documents, so that applying
     /// an entry stays fast.
-    fn build(&mut self, at: u64) {
+    fn continue_index_build(&mut self, at: u64) {
         if let Some(building) = self.collections.values_mut().find(|collection| collection.is_building()) {
             let room = self.limits.bytes_max.saturating_sub(self.bytes);
             self.refused_for_room += u64::from(Arc::make_mut(building).build(at, self.limits.build_step, room));
@@ -278,6 +292,212 @@ impl DocumentState {
         self.had_large_document |= transaction.changes.iter().any(LoggedChange::is_large);
         transaction.changes.into_iter().for_each(|change| history.push(change, limits));
         result
+    }
+
+    // --- queries ---
+
+    /// Returns the answer, a job that computes the answer, or `NotYet` if the query has to wait.
+    pub(super) fn answer(&self, applied: u64, query: StoreQuery) -> QueryOutcome {
+        if let Err(why) = request_checks::check_dates_in_query(&self.collections, &query) {
+            return now(Err(why));
+        }
+        let Some((name, suspects)) = SuspectPaths::of_query(&self.collections, &query) else {
+            return self.answer_as_written(applied, query);
+        };
+        let collection = self.collections[name].clone();
+        if collection.bytes <= IN_PLACE_BYTES {
+            let checked = suspects.check_all(&collection, &mut Work::new(IN_PLACE_BYTES));
+            return now(checked.map(|()| self.answer_as_written(applied, query)));
+        }
+        let answer: QueryJob = match self.answer_as_written(applied, query) {
+            QueryOutcome::Now(answer) => Work::job(move |_| answer.clone()),
+            QueryOutcome::Later(answer) => answer,
+            QueryOutcome::NotYet => return QueryOutcome::NotYet,
+        };
+        QueryOutcome::Later(Arc::new(move |allowance: &Allowance| {
+            match Work::within(allowance, |work| suspects.check_all(&collection, work))? {
+                Ok(()) => answer(allowance),
+                Err(why) => Some(encoded(&QueryAnswer::Refused(why))),
+            }
+        }))
+    }
+
+    /// Answers a query without checking it for misread paths.
+    fn answer_as_written(&self, applied: u64, query: StoreQuery) -> QueryOutcome {
+        let answered = match query {
+            StoreQuery::CheckNames(..) => Ok(QueryAnswer::Count(0)),
+            StoreQuery::Get { collection, ids, projection } => return now(self.get(&collection, ids, projection)),
+            StoreQuery::Find(collection, find) => return now(self.find(applied, collection, find, false)),
+            StoreQuery::FindHeld(collection, find) => return now(self.find(applied, collection, find, true)),
+            StoreQuery::ReleaseHeld => {
+                self.pins.borrow_mut().release_holds();
+                Ok(QueryAnswer::Chores(self.maintenance_needed()))
+            }
+            StoreQuery::Count(collection, find) => return now(self.count(&collection, find)),
+            StoreQuery::Explain(collection, find) => return now(self.explain(applied, collection, find)),
+            StoreQuery::Distinct(collection, find, path) => return now(self.distinct(&collection, find, &path)),
+            StoreQuery::Group(collection, find, grouping) => {
+                let build: AnswerBuilder = Box::new(move |search, _, work| search::groups(&search, &grouping, work));
+                return now(self.summarize(&collection, find, build));
+            }
+            StoreQuery::Collections => Ok(QueryAnswer::Collections(self.stats())),
+            StoreQuery::Watch(watch) if watch.after > applied => {
+                Ok(QueryAnswer::Watched(DocumentChanges::Gone { oldest: applied }))
+            }
+            StoreQuery::Watch(watch) => {
+                return match self.history.watch(applied, &watch, planted!(self.limits.mutant, WatchLate)) {
+                    Some(watched) => respond(QueryAnswer::Watched(watched)),
+                    None => QueryOutcome::NotYet,
+                };
+            }
+            StoreQuery::Changes(watch) => {
+                let watched = self.history.watch(applied, &watch, false);
+                let through: u64 = applied.max(watch.after);
+                Ok(QueryAnswer::Watched(watched.unwrap_or(DocumentChanges::Changes { changes: Vec::new(), through })))
+            }
+            StoreQuery::Chores => Ok(QueryAnswer::Chores(self.maintenance_needed())),
+            StoreQuery::Match(selectors) => {
+                return by_filter::select(&self.collections, applied, selectors, self.limits.examined_in_place);
+            }
+            StoreQuery::Built(collection, index) => match self.index_state(&collection, &index) {
+                Ok(IndexState::Building(_)) => return QueryOutcome::NotYet,
+                state => state.map(QueryAnswer::Built),
+            },
+        };
+        now(answered.map(respond))
+    }
+
+    fn index_state(&self, collection: &str, name: &str) -> Result<IndexState, StoreError> {
+        let index = self.collection(collection)?.indexes.iter().find(|index| index.spec.name == name);
+        let missing = || StoreError::NoIndex { collection: collection.to_string(), index: name.to_string() };
+        index.map(|index| index.state()).ok_or_else(missing)
+    }
+
+    /// Runs a short search on this thread; a long search starts again on the worker pool.
+    /// If further pages may follow, pins the state at index `pages_at`.
+    fn search(
+        &self,
+        state: Arc<Collection>,
+        find: Find,
+        pages_at: Option<u64>,
+        build: AnswerBuilder,
+    ) -> Result<QueryOutcome, StoreError> {
+        let (examined_max, cost) = (find.max_examined.unwrap_or(EXAMINED_DEFAULT), find.filter.cost());
+        let run = move |state: &Collection, examined_max, work: &mut Work| {
+            let search = Search::new(state, &find.filter, &find.sort, examined_max);
+            if find.require_index {
+                search.require_index()?;
+            }
+            build(search, &find, work)
+        };
+        let mut in_place =
+            Work::new(if cost.patterns > 0 { IN_PLACE_BYTES / PATTERN_SLOWDOWN } else { IN_PLACE_BYTES });
+        // A long list takes long to plan, and a large pattern to set up, however few documents there are.
+        let tried =
+            (!cost.is_large).then(|| run(&state, examined_max.min(self.limits.examined_in_place), &mut in_place));
+        let answer = match tried {
+            None | Some(Err(StoreError::Scan { .. } | StoreError::Work { .. })) => None,
+            Some(answer) => Some(answer?),
+        };
+        let is_last_page = matches!(&answer, Some(QueryAnswer::Page(page)) if page.cursor.is_none());
+        if let Some(at) = pages_at.filter(|_| !is_last_page) {
+            self.pins.borrow_mut().pin(&state, at, self.written, &self.limits);
+        }
+        Ok(answer.map_or_else(|| later(move |work| run(&state, examined_max, work)), respond))
+    }
+
+    fn get(&self, collection: &str, ids: Vec<String>, projection: Projection) -> Result<QueryOutcome, StoreError> {
+        let collection = self.collection(collection)?;
+        let (asked, max) = (ids.len() as u64, ANSWER_MAX as u64);
+        if asked > max {
+            return Err(StoreError::TooMany { what: "documents in one answer".into(), asked, max });
+        }
+        let held: Vec<Option<StoredDocument>> = ids.iter().map(|id| collection.get(id).cloned()).collect();
+        let read = move |work: &mut Work| documents(&ids, &held, &projection, work);
+        match read(&mut Work::new(IN_PLACE_BYTES)) {
+            Err(StoreError::Work { .. }) => Ok(later(read)),
+            answer => answer.map(respond),
+        }
+    }
+
+    /// The collection's state at a cursor's index.
+    fn state_at(&self, name: &str, at: u64) -> Result<Arc<Collection>, StoreError> {
+        if let Ok(collection) = self.collection(name)
+            && (collection.changed <= at || planted!(self.limits.mutant, CursorUnpinned))
+        {
+            return Ok(collection.clone());
+        }
+        self.pins.borrow().find(name, at).cloned().ok_or(StoreError::CursorExpired { at })
+    }
+
+    fn find(&self, applied: u64, name: String, find: Find, holds: bool) -> Result<QueryOutcome, StoreError> {
+        let (state, at, after) = match &find.cursor {
+            None => (self.collection(&name)?.clone(), applied, None),
+            Some(text) => {
+                let Cursor { at, place, .. } = Cursor::read(text, &name, &find)?;
+                // This replica is behind the first page, or the cursor is from another store.
+                if at > applied {
+                    return Err(StoreError::CursorExpired { at });
+                }
+                (self.state_at(&name, at)?, at, Some(place))
+            }
+        };
+        let end = holds.then(|| self.pins.borrow_mut().hold(&state, at, self.written, after.is_none()));
+        let start = PageStart { collection: name, at, after };
+        let build: AnswerBuilder = Box::new(move |mut search, find, work| {
+            let page = search::page(&mut search, find, &start, work)?;
+            end.iter().filter(|_| page.cursor.is_none()).for_each(HoldEnd::reach);
+            Ok(QueryAnswer::Page(page))
+        });
+        self.search(state, find, Some(at), build)
+    }
+
+    fn explain(&self, at: u64, name: String, find: Find) -> Result<QueryOutcome, StoreError> {
+        let (state, start) = (self.collection(&name)?.clone(), PageStart { collection: name, at, after: None });
+        let build: AnswerBuilder = Box::new(move |mut search, find, work| {
+            search::page(&mut search, find, &start, work).map(|_| QueryAnswer::Plan(search.explained()))
+        });
+        self.search(state, find, None, build)
+    }
+
+    /// Runs a query that needs the matching documents in no particular order.
+    fn summarize(&self, name: &str, find: Find, build: AnswerBuilder) -> Result<QueryOutcome, StoreError> {
+        self.search(self.collection(name)?.clone(), find.sorted(Sort::default()), None, build)
+    }
+
+    fn count(&self, name: &str, find: Find) -> Result<QueryOutcome, StoreError> {
+        if find.filter.is_all() {
+            return Ok(respond(QueryAnswer::Count(self.collection(name)?.documents.len() as u64)));
+        }
+        let build: AnswerBuilder =
+            Box::new(|search, _, work| search.for_each(&[], work, &mut |_, _, _| Ok(())).map(QueryAnswer::Count));
+        self.summarize(name, find, build)
+    }
+
+    fn distinct(&self, name: &str, find: Find, path: &str) -> Result<QueryOutcome, StoreError> {
+        let path: Path = path.parse()?;
+        self.summarize(name, find, Box::new(move |search, _, work| search::distinct(&search, &path, work)))
+    }
+
+    fn stats(&self) -> StoreStats {
+        StoreStats {
+            collections: self.collections.values().map(|collection| collection.stats()).collect(),
+            bytes: self.bytes,
+            budget: self.limits.bytes_max,
+            clock_ms: self.clock,
+            watch_from: self.history.from,
+            pins: self.pins.borrow().len() as u64,
+        }
+    }
+
+    fn maintenance_needed(&self) -> MaintenanceNeeded {
+        let expires = |it: &Arc<Collection>| it.options.expire_after_ms.is_some() && it.documents.len() > 0;
+        MaintenanceNeeded {
+            building: self.collections.values().any(|collection| collection.is_building()),
+            expiring: self.collections.values().any(expires),
+            deletion: self.history.deletion_after_documents(),
+            clock_ms: self.clock,
+        }
     }
 }
 
@@ -325,7 +545,8 @@ impl StateMachine for DocumentState {
         let Ok(CommandOutcome::Done(CommandResult::Written(written))) = postcard::from_bytes(reply) else {
             return reply.clone();
         };
-        // The results of batches would otherwise fill the room of all keys.
+        // The log keeps this reply for the idempotency key. The results of large batches would fill that memory, and push out
+        // the keys of other writes.
         if self.is_strict && written.len() > 1 && reply.len() > SHORT_REPLY_BYTES_MAX {
             return encoded(&CommandOutcome::DocumentsForgotten(Vec::new()));
         }
@@ -334,7 +555,7 @@ impl StateMachine for DocumentState {
     }
 
     fn is_blank(&self) -> bool {
-        // A collection that serves as a queue is often empty.
+        // Blank means never written, and not just empty: a collection that serves as a queue is often empty.
         self.collections.values().all(|collection| collection.changed <= collection.created)
     }
 
@@ -346,20 +567,20 @@ impl StateMachine for DocumentState {
         self.is_incompatible.then_some(first_format::INCOMPATIBLE)
     }
 
-    fn query(&self, applied: u64, query: &[u8]) -> QueryOutcome {
-        match postcard::from_bytes::<StoreQuery>(query) {
-            Ok(question) => self.answer(applied, question),
+    fn query(&self, applied: u64, bytes: &[u8]) -> QueryOutcome {
+        match postcard::from_bytes::<StoreQuery>(bytes) {
+            Ok(query) => self.answer(applied, query),
             Err(_) => QueryOutcome::Now(encoded(&QueryAnswer::Refused(StoreError::Unreadable))),
         }
     }
 
     fn snapshot(&self, out: &mut Vec<u8>) {
-        self.image().write(out);
+        self.snapshot_content().write(out);
     }
 
     fn background_snapshot(&self) -> Option<SnapshotWork> {
-        let image = self.image();
-        Some(Box::new(move |out| image.write_pieces(out)))
+        let content = self.snapshot_content();
+        Some(Box::new(move |out| content.write_pieces(out)))
     }
 
     fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
@@ -423,4 +644,49 @@ impl StateMachine for DocumentState {
     fn refused_for_room(&self) -> u64 {
         self.refused_for_room
     }
+}
+
+/// Computes the answer to a query from its search.
+type AnswerBuilder = Box<dyn Fn(Search<'_>, &Find, &mut Work) -> Result<QueryAnswer, StoreError> + Send + Sync>;
+
+/// Builds the answer for these ids, with `None` for missing documents.
+fn documents(
+    ids: &[String],
+    held: &[Option<StoredDocument>],
+    projection: &Projection,
+    work: &mut Work,
+) -> Result<QueryAnswer, StoreError> {
+    let (mut all, mut bytes) = (Vec::with_capacity(ids.len()), 0);
+    for (id, held) in ids.iter().zip(held) {
+        let Some(StoredDocument { revision, document, .. }) = held else {
+            all.push(None);
+            continue;
+        };
+        let document = search::shown(document, projection, work)?;
+        bytes += document.len();
+        if bytes > GET_BYTES_MAX {
+            let (what, max) = ("bytes of documents in one answer".into(), GET_BYTES_MAX as u64);
+            return Err(StoreError::TooMany { what, asked: bytes as u64, max });
+        }
+        all.push(Some(FoundDocument { id: id.clone(), revision: *revision, document }));
+    }
+    Ok(QueryAnswer::Documents(all))
+}
+
+/// Encodes an answer. Large documents are copied on the worker pool, so that the log can continue.
+fn respond(answer: QueryAnswer) -> QueryOutcome {
+    match encoded_size(&answer) {
+        size if size > 2 * ANSWER_BYTES => {
+            QueryOutcome::Later(Work::job(move |_| encoded_with_capacity(&answer, size)))
+        }
+        size => QueryOutcome::Now(encoded_with_capacity(&answer, size)),
+    }
+}
+
+fn later(answer: impl Fn(&mut Work) -> Result<QueryAnswer, StoreError> + Send + Sync + 'static) -> QueryOutcome {
+    QueryOutcome::Later(Work::job(move |work| encoded(&answer(work).unwrap_or_else(QueryAnswer::Refused))))
+}
+
+fn now(answered: Result<QueryOutcome, StoreError>) -> QueryOutcome {
+    answered.unwrap_or_else(|why| QueryOutcome::Now(encoded(&QueryAnswer::Refused(why))))
 }

@@ -3,13 +3,12 @@
 use super::by_filter::{Recheck, WRITTEN_BYTES, WRITTEN_MAX};
 use super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
 use super::collection::{Collection, Collections, Undo};
-use super::command::{BatchWrite, CommandOutcome, CommandResult, Write, Written};
+use super::command::{BatchWrite, CommandOutcome, CommandResult, FindAndUpdate, Returned, Write, WriteMany, Written};
 use super::document::Document;
 use super::error::StoreError;
-use super::filtered_write::{FindAndUpdate, Returned, WriteMany};
 use super::limits::StoreLimits;
 use super::query::{Filter, ID, Patch, PatchContext};
-use super::results::shown;
+use super::search::shown;
 use super::store_query::Matched;
 use super::work::{COPY_SPEED, Work};
 use serde_json::json;
@@ -18,7 +17,7 @@ use std::sync::Arc;
 
 type StoreResult<T> = Result<T, StoreError>;
 
-/// So many writes of a batch are prefetched together.
+/// Number of writes in a batch whose documents are prefetched together.
 const PREFETCHED: usize = 32;
 
 /// The parts of the store that one entry changes.
@@ -38,7 +37,7 @@ pub(super) struct Transaction<'s> {
     pub(super) at: u64,
     pub(super) work: &'s mut Work,
     pub(super) changes: Vec<LoggedChange>,
-    /// How to take back the changes so far, if the command can fail halfway.
+    /// The undo log. `None` if the command changes at most one document, and so cannot fail halfway.
     pub(super) undo: Option<Vec<Undo>>,
 }
 
@@ -83,7 +82,7 @@ impl Transaction<'_> {
                 Ok(written) => all.push(written),
                 Err(why) => {
                     if !planted!(self.limits.mutant, HalfBatch) {
-                        self.take_back();
+                        self.roll_back();
                         *self.bytes = bytes;
                     }
                     self.changes.clear();
@@ -106,7 +105,7 @@ impl Transaction<'_> {
         }
     }
 
-    fn take_back(&mut self) {
+    fn roll_back(&mut self) {
         for undo in self.undo.take().into_iter().flatten().rev() {
             if let Some(state) = self.collections.get_mut(&undo.collection) {
                 Arc::make_mut(state).undo(undo);
@@ -294,15 +293,15 @@ impl Transaction<'_> {
             change.forget_indexes();
         }
         let (held, budget) = (*self.bytes, self.limits.bytes_max);
-        if change.takes > change.gives && held + change.takes - change.gives > budget {
+        if change.new_bytes > change.old_bytes && held + change.new_bytes - change.old_bytes > budget {
             return Err(StoreError::Full { held, budget });
         }
         if !state.indexes.is_empty() {
             // Deleting one document must be possible, however many index entries the document has.
-            self.work.record((change.takes + change.gives) / COPY_SPEED);
+            self.work.record((change.new_bytes + change.old_bytes) / COPY_SPEED);
         }
-        *self.written += change.takes;
-        *self.bytes = (held + change.takes).saturating_sub(change.gives);
+        *self.written += change.new_bytes;
+        *self.bytes = (held + change.new_bytes).saturating_sub(change.old_bytes);
         let what = match document {
             Some(document) => LoggedChangeKind::Put(change.id(), document),
             None => LoggedChangeKind::Deleted(change.id()),

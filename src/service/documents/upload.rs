@@ -108,7 +108,7 @@ impl StagedUploads {
 
     /// Returns the parts of an upload, if its entry may have patterns.
     pub(super) fn parts_with_patterns(&self, id: UploadId) -> Option<&[Bytes]> {
-        /// The operator can be cut in two, with at most so many bytes on each side.
+        /// `$regex` can straddle two parts, with at most this number of bytes on each side.
         const SEAM: usize = "$regex".len();
         let parts = &self.0.iter().find(|upload| upload.id == id)?.parts;
         let mut seams = parts

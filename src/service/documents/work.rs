@@ -12,13 +12,13 @@ pub const QUERY_BYTES_MAX: u64 = 1 << 30;
 pub(super) const WRITE_BYTES_MAX: u64 = 64 << 20;
 /// Bytes that a query may read on the thread of the log. Longer queries run on the worker pool.
 pub(super) const IN_PLACE_BYTES: u64 = 1 << 20;
-/// Copying or skipping text is at least this many times faster than parsing.
+/// Factor by which copying or skipping text is faster than parsing it, at least.
 pub(super) const COPY_SPEED: u64 = 4;
 /// Bytes of documents that are added to an index with one entry of the log.
 pub(super) const BUILD_BYTES: u64 = 4 << 20;
 /// Bytes that a query may read in its [trial](Allowance::is_trial). That is enough for a full page.
 const TRIAL_BYTES: u64 = 4 << 20;
-/// Each step of a trial counts at least so much, because small documents cost more than their bytes.
+/// Minimum that each step of a trial counts, in bytes, because small documents cost more than their bytes.
 const STEP_BYTES_MIN: u64 = 1 << 10;
 /// Testing a document counts its text, and then its arrays.
 const STEPS_PER_DOCUMENT: u64 = 2;
@@ -72,7 +72,7 @@ impl Work {
         if self.is_interrupted { Err(StoreError::Work { max: self.max }) } else { Ok(()) }
     }
 
-    /// Ends a trial at once if it cannot test so many documents. Then a crowd of scans does not delay other trials.
+    /// Ends a trial at once if this number of documents would exceed it. That keeps a burst of scans from delaying short queries.
     pub(super) fn foresee(&mut self, documents: u64) -> Result<(), StoreError> {
         let bytes = documents.saturating_mul(STEP_BYTES_MIN * STEPS_PER_DOCUMENT);
         if bytes > TRIAL_BYTES { self.proceed(bytes) } else { Ok(()) }

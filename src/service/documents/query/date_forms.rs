@@ -29,7 +29,7 @@ const DATE_BYTES_MAX: usize = 48;
 const ZONE_LETTERS_MAX: usize = 4;
 /// Maximum number of different fields and forms that one filter has checked.
 const OPERANDS_MAX: usize = 16;
-/// So many strings from the start of a collection show what a field holds.
+/// Number of strings from the start of a collection that decide whether a field holds dates.
 const SAMPLE_STRINGS: usize = 32;
 const MONTHS: &str = "january february march april may june july august september october november december";
 /// The [`form`] of an ISO date without a time.

@@ -122,7 +122,7 @@ impl LeanValue {
         self.close_object(level, first)
     }
 
-    /// Parses the value at `at`, and moves `at` behind it.
+    /// Parses the value at `at`, and moves `at` past it.
     fn parse_cell(&mut self, text: &str, at: &mut usize, level: usize) -> Cell {
         let (start, rest) = (*at, text.as_bytes().get(*at..).unwrap_or_default());
         match rest {

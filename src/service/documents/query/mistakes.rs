@@ -9,7 +9,7 @@ use super::{Filter, ID, Patch, Path, QueryError};
 use serde_json::Value;
 
 /// A shell replaces `$set` inside double quotes by nothing.
-const EATEN: &str = "has a field with an empty name, so a shell has probably removed an operator such as '$set': \
+const REMOVED_BY_SHELL: &str = "has a field with an empty name, so a shell has probably removed an operator such as '$set': \
                      put the JSON in single quotes";
 
 impl Filter {
@@ -40,7 +40,9 @@ fn check(condition: &Condition) -> Result<(), QueryError> {
     };
     let operands = match test {
         Test::In(values) if values.iter().any(|value| value.root().field("").is_some()) => {
-            return Err(QueryError::Mistake(format!("the filter {EATEN}, or use '$exact' for such a field")));
+            return Err(QueryError::Mistake(format!(
+                "the filter {REMOVED_BY_SHELL}, or use '$exact' for such a field"
+            )));
         }
         Test::In(values) => &values[..],
         Test::Compare { operand, .. } | Test::Exact(operand) | Test::Contains(operand) => std::slice::from_ref(operand),
@@ -67,7 +69,7 @@ impl Patch {
     pub(crate) fn check_meaning(&self) -> Result<(), QueryError> {
         let first = members(self.compact().as_bytes()).next();
         match first.is_some_and(|(name, value)| name.is_empty() && matches!(value, [b'{' | b'[', ..])) {
-            true => Err(QueryError::Mistake(format!("the patch {EATEN}"))),
+            true => Err(QueryError::Mistake(format!("the patch {REMOVED_BY_SHELL}"))),
             false => self.pulls().try_for_each(|(path, condition)| check_patterns(condition, Some(path))),
         }
     }

@@ -5,7 +5,7 @@
 //! | [`order`] | the total order over mixed types, and bytes in the same order |
 //! | [`path`] | where a field is: `address.city`, `tags.0` |
 //! | [`filter`] | which documents: `{"age": {"$gte": 18}, "$or": [..]}` |
-//! | `filter_parser` `condition` `pattern` `pattern_cache` `pattern_tree` | reads filters; evaluates them; regular expressions |
+//! | `condition` `pattern` | evaluates parsed filters; regular expressions |
 //! | [`ranges`] | the ranges of index keys that can match a filter |
 //! | [`sort`] | in which order: `["-age", "name"]`, the id last |
 //! | [`projection`] | which fields: `["name", "address.city"]` or `["-secret"]` |
@@ -14,7 +14,7 @@
 //! | `text` `draft` | read and change JSON text without parsing all of it |
 //! | `lean` | the parsed parts of a document, in little memory |
 //! | `mistakes` | valid filters, patches and paths that nobody means |
-//! | `date_forms` `pattern_dialect` `exclusions` | further mistakes: dates in another form; patterns that differ from PCRE; tests that exclude nothing |
+//! | `date_forms` `exclusions` | further mistakes: dates in another form; tests that exclude nothing |
 //! | [`grouping`] `number` | counts, sums and averages of groups of documents |
 //!
 //! A document is an object that holds its id as the string field [`ID`], so that
@@ -27,7 +27,6 @@
 //! Filters, sorts, projections and patches are serialised as JSON; binary formats contain the JSON text. This keeps
 //! log entries and snapshots independent of this program's types.
 
-mod array_text;
 mod condition;
 pub(crate) mod date_forms;
 pub(super) mod draft;
@@ -35,7 +34,6 @@ pub(super) mod draft;
 pub(crate) mod exclusions;
 mod field_update;
 pub mod filter;
-mod filter_parser;
 pub mod grouping;
 pub(crate) mod lean;
 mod mistakes;
@@ -44,9 +42,6 @@ pub mod order;
 pub mod patch;
 pub mod path;
 mod pattern;
-mod pattern_cache;
-mod pattern_dialect;
-mod pattern_tree;
 pub mod projection;
 pub mod ranges;
 #[cfg(any(test, feature = "lab"))]
@@ -65,8 +60,7 @@ pub use patch::{Patch, PatchContext, PatchError};
 pub use path::Path;
 #[cfg(test)]
 pub(crate) use pattern::compilations_in;
-pub(crate) use pattern::{PATTERNS_MAX, deferred, may_have_patterns};
-pub(crate) use pattern_cache::PATTERNS_MEMORY;
+pub(crate) use pattern::{PATTERNS_MAX, PATTERNS_MEMORY, deferred, may_have_patterns};
 pub use projection::Projection;
 pub use ranges::{KeyRanges, Range};
 pub use sort::{Direction, Sort};
@@ -108,12 +102,12 @@ fn checked<'v>(value: &'v Value, what: &'static str) -> Result<Cow<'v, Value>, Q
     super::json::normalized(value).map_err(|error| QueryError::NoJson { what, why: error.to_string() })
 }
 
-/// The least that a value counts. `size_of` would depend on the features of `serde_json`.
+/// Minimum memory that a value counts as, in bytes. `size_of` would depend on the features of `serde_json`.
 const VALUE_BYTES: usize = 32;
 
 /// Returns the memory that the limits count for a value, in bytes.
 fn memory(value: Lean<'_>) -> usize {
-    /// The least that an object counts.
+    /// Minimum memory that an object counts as, in bytes.
     const MAP_BYTES: usize = 640;
     VALUE_BYTES
         + match value {

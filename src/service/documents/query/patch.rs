@@ -5,8 +5,7 @@ pub use super::field_update::{PatchContext, PatchError};
 use super::condition::Condition;
 use super::draft::Draft;
 use super::field_update::{FieldUpdate, set};
-use super::filter::Filter;
-use super::filter_parser::{FilterCost, FilterParser, sorted_literals};
+use super::filter::{Filter, FilterCost, FilterParser, sorted_literals};
 use super::path::Path;
 use super::text::{depth, elements, is_object, members, names, parsed};
 use super::{DEPTH_MAX, ID, QueryError, TERMS_MAX, as_json, checked, is_operator, literal, too_deep};
@@ -170,7 +169,7 @@ impl Patch {
         self.0.updates.is_some()
     }
 
-    /// Refuses to add a float to an integer that floats cannot count on from. Replicas run this check from cluster level 3
+    /// Refuses to add a float to an integer from 2^53 on, where the sum would be rounded. Replicas run this check from cluster level 3
     /// on, so its result must never change.
     pub(crate) fn check_exact_sums(&self, document: &[u8]) -> Result<(), PatchError> {
         let mut draft = Draft::new(document);

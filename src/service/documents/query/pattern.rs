@@ -1,16 +1,17 @@
-//! Regular expressions. Matching takes time in proportion to the text, so no pattern can block a node.
+//! Regular expressions (*patterns*) for `$regex`. Matching takes time in proportion to the text, so no pattern can block a node.
 //!
-//! Compiling can take long. It happens on the thread that parses the request, and once for all requests with the same
-//! pattern: see [`super::pattern_cache`].
+//! Compiling can take a fifth of a second. It happens on the thread that parses the request, and all stores of a process share a
+//! cache of the patterns that were used last. The cache changes only the speed: a pattern's properties depend on its text alone.
 
-use super::pattern_cache::{CACHE_BYTES_MAX, CACHED_MAX, Cached, PatternCache};
-use super::{QueryError, pattern_dialect, pattern_tree};
+use super::QueryError;
 use memchr::memmem;
 use regex_automata::meta::{BuildError, Regex};
-use regex_syntax::ast::{self, Ast, ClassSet, ClassSetItem, Flag};
-use regex_syntax::hir::{Hir, HirKind, Look};
+use regex_syntax::ast::{self, Ast, ClassSet, ClassSetItem, Flag, LiteralKind, RepetitionKind, SpecialLiteralKind};
+use regex_syntax::hir::translate::Translator;
+use regex_syntax::hir::{self, Capture, Hir, HirKind, Look, Repetition};
 use std::cell::Cell;
-use std::sync::{Arc, OnceLock};
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Maximum number of regular expressions in a filter, a patch or a batch.
 pub(crate) const PATTERNS_MAX: u64 = 16;
@@ -21,8 +22,23 @@ const COMPILED_BYTES_MAX: usize = 2 << 20;
 /// A pattern beyond that limit may take the memory of this many patterns, and then counts as so many. `\p{L}{1,255}`
 /// needs that.
 const LARGE_PATTERN_SHARES: u64 = 8;
-
 static PATTERNS: PatternCache<Source> = PatternCache::new(CACHED_MAX, CACHE_BYTES_MAX);
+/// Maximum number of patterns in the cache.
+const CACHED_MAX: usize = 256;
+/// Maximum memory of the compiled patterns in the cache, in bytes.
+const CACHE_BYTES_MAX: usize = 64 << 20;
+/// The memory that a stream of new large patterns takes, in bytes, as measured: the cache, the pattern that is being
+/// compiled, the gaps that dropped patterns leave in the heap, and the patterns of running requests.
+pub(crate) const PATTERNS_MEMORY: u64 = 160 << 20;
+/// The number of the group around each alternation. No pattern is long enough to have a group with this number.
+const ALTERNATION_GROUP: u32 = u32::MAX;
+const SET_OPERATION: &str = r"has '&&', '--' or '~~' inside brackets: write such a character as in '\&' or '\-'";
+const NESTED_CLASS: &str = r"has '[' inside brackets: write '\['";
+const SPACE_IN_CLASS: &str =
+    r"has a space or '#' inside brackets, which the option 'x' would drop: write '\x20' or '\#'";
+const POSSESSIVE: &str = "has a possessive repetition such as 'a++', which is not supported: remove the last '+'";
+const VERTICAL_SPACE: &str = r"has '\v': write '\x0B' for a vertical tab, or list the line breaks as in '[\n\r]'";
+const RECURSION: &str = "has '(?R)', and recursion is not supported";
 
 thread_local! {
     /// Whether this thread is inside [`deferred`].
@@ -105,7 +121,7 @@ impl Pattern {
     /// Refuses a pattern that matches other texts here than in PCRE.
     pub(super) fn check_meaning(&self) -> Result<(), QueryError> {
         let (pattern, options) = self.source.written();
-        pattern_dialect::check(pattern, options).map_err(|why| QueryError::Pattern(format!("it {why}")))
+        check_pcre_dialect(pattern, options).map_err(|why| QueryError::Pattern(format!("it {why}")))
     }
 
     /// Returns whether the pattern exceeds the memory limit of cluster level 1. Compiles a deferred pattern.
@@ -192,7 +208,7 @@ fn translate(pattern: &str, options: &str, count: &mut u64) -> Result<(Hir, u64)
     let tree = ast::parse::Parser::new().parse(&source).map_err(|error| invalid(&error))?;
     let Ok(slow_classes) = ast::visit(&tree, CaseFolding::default());
     count_pattern(count, slow_classes)?;
-    Ok((pattern_tree::translate(&source, tree).map_err(|error| invalid(&error))?, slow_classes))
+    Ok((to_stable_hir(&source, tree).map_err(|error| invalid(&error))?, slow_classes))
 }
 
 fn count_pattern(count: &mut u64, slow_classes: u64) -> Result<(), QueryError> {
@@ -312,9 +328,224 @@ pub(crate) fn compilations_in(work: impl FnOnce()) -> u64 {
     COMPILATIONS.get() - before
 }
 
+/// A pattern in the cache.
+pub(super) trait Cached {
+    /// Returns the operands of `$regex` and `$options`.
+    fn written(&self) -> (&str, &str);
+
+    /// Returns the memory of the automaton; 0 if it is not compiled.
+    fn compiled_bytes(&self) -> usize;
+}
+
+/// The patterns that were used last. The lock is never held while a pattern is parsed, compiled or freed.
+pub(super) struct PatternCache<S> {
+    /// The pattern that was used last comes first.
+    sources: Mutex<VecDeque<Arc<S>>>,
+    patterns_max: usize,
+    bytes_max: usize,
+}
+
+impl<S: Cached> PatternCache<S> {
+    pub(super) const fn new(patterns_max: usize, bytes_max: usize) -> Self {
+        PatternCache { sources: Mutex::new(VecDeque::new()), patterns_max, bytes_max }
+    }
+
+    fn sources(&self) -> MutexGuard<'_, VecDeque<Arc<S>>> {
+        self.sources.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn get(&self, pattern: &str, options: &str) -> Option<Arc<S>> {
+        renew(&mut self.sources(), (pattern, options))
+    }
+
+    /// Adds a pattern. If another thread was quicker, returns that thread's copy, so that only one of them compiles.
+    pub(super) fn insert(&self, source: S) -> Arc<S> {
+        let mut sources = self.sources();
+        let source =
+            renew(&mut sources, source.written()).unwrap_or_else(|| sources.push_front_mut(Arc::new(source)).clone());
+        drop(sources);
+        self.trim();
+        source
+    }
+
+    /// Drops the oldest patterns, until the rest is within the limits.
+    pub(super) fn trim(&self) {
+        let (mut sources, mut bytes) = (self.sources(), 0);
+        let fitting = sources.iter().take(self.patterns_max).take_while(|source| {
+            bytes += source.compiled_bytes();
+            bytes <= self.bytes_max
+        });
+        let fitting = fitting.count();
+        let _freed_without_the_lock = sources.split_off(fitting);
+        drop(sources);
+    }
+}
+
+/// Finds a pattern, and marks it as the one that was used last.
+fn renew<S: Cached>(sources: &mut VecDeque<Arc<S>>, written: (&str, &str)) -> Option<Arc<S>> {
+    let source = sources.remove(sources.iter().position(|source| source.written() == written)?)?;
+    sources.push_front(source.clone());
+    Some(source)
+}
+
+/// Translates the `tree` that was parsed from `source` into the form by which the log measures a pattern.
+///
+/// The size of this form decides whether a log entry is valid, and how much work it counts as. So it must never change. The common
+/// beginning of all branches moves in front of an alternation: `a*b|a*c` becomes `a*(?:b|c)`. The library's own rule for that differs
+/// between its versions, so each alternation is hidden from it in a marked group, and simplified here.
+fn to_stable_hir(source: &str, mut tree: Ast) -> Result<Hir, hir::Error> {
+    mark_alternations(&mut tree);
+    Translator::new().translate(source, &tree).map(without_marks)
+}
+
+fn mark_alternations(tree: &mut Ast) {
+    match tree {
+        Ast::Repetition(part) => mark_alternations(&mut part.ast),
+        Ast::Group(part) => mark_alternations(&mut part.ast),
+        Ast::Concat(parts) => parts.asts.iter_mut().for_each(mark_alternations),
+        Ast::Alternation(branches) => {
+            let span: ast::Span = branches.span;
+            branches.asts.iter_mut().for_each(mark_alternations);
+            // An empty branch has no beginning to share, and a group is never merged into an outer alternation.
+            branches.asts.push(Ast::empty(span));
+            let inner: Box<Ast> = Box::new(std::mem::replace(tree, Ast::empty(span)));
+            *tree = Ast::group(ast::Group { span, kind: ast::GroupKind::CaptureIndex(ALTERNATION_GROUP), ast: inner });
+        }
+        _ => {}
+    }
+}
+
+fn without_marks(tree: Hir) -> Hir {
+    match tree.into_kind() {
+        HirKind::Capture(Capture { index: ALTERNATION_GROUP, sub, .. }) => without_marks(*sub),
+        HirKind::Alternation(mut branches) => {
+            let added: Option<Hir> = branches.pop();
+            debug_assert_eq!(added, Some(Hir::empty()), "the library has simplified a marked alternation");
+            alternation(branches.into_iter().map(without_marks).collect())
+        }
+        HirKind::Capture(group) => Hir::capture(Capture { sub: Box::new(without_marks(*group.sub)), ..group }),
+        HirKind::Repetition(part) => Hir::repetition(Repetition { sub: Box::new(without_marks(*part.sub)), ..part }),
+        HirKind::Concat(parts) => Hir::concat(parts.into_iter().map(without_marks).collect()),
+        HirKind::Class(class) => Hir::class(class),
+        HirKind::Literal(text) => Hir::literal(text.0),
+        HirKind::Look(look) => Hir::look(look),
+        HirKind::Empty => Hir::empty(),
+    }
+}
+
+fn alternation(branches: Vec<Hir>) -> Hir {
+    let mut flat: Vec<Hir> = Vec::new();
+    for branch in branches {
+        match branch.kind() {
+            HirKind::Alternation(inner) => flat.extend_from_slice(inner),
+            _ => flat.push(branch),
+        }
+    }
+    let sequences: Vec<&[Hir]> = flat.iter().map(sequence).collect();
+    let first: &[Hir] = sequences.first().copied().unwrap_or_default();
+    let is_shared = |at: &usize| sequences.iter().all(|parts| parts.get(*at) == first.get(*at));
+    match (0..first.len()).take_while(is_shared).count() {
+        0 => Hir::alternation(flat),
+        // The order of matches may change, but a filter asks only whether there is one.
+        shared => {
+            let ends: Vec<Hir> = sequences.iter().map(|parts| Hir::concat(parts[shared..].to_vec())).collect();
+            Hir::concat(first[..shared].iter().cloned().chain([alternation(ends)]).collect())
+        }
+    }
+}
+
+/// Returns the parts of a concatenation, and nothing for any other tree.
+fn sequence(tree: &Hir) -> &[Hir] {
+    if let HirKind::Concat(parts) = tree.kind() { parts } else { &[] }
+}
+
+/// Refuses the syntax that means something else here than in PCRE, which MongoDB and most languages follow. Such a pattern would
+/// match other texts without an error. Old log entries may contain it, so only new requests are checked.
+///
+/// `options` are the letters of `$options`. The error is the rest of a sentence about the pattern, with the cause and the fix.
+fn check_pcre_dialect(pattern: &str, options: &str) -> Result<(), &'static str> {
+    let ignores_whitespace = options.contains('x');
+    // The pattern has compiled, after `\<` and `\>` were rewritten. Only these two can make this parser fail.
+    let pattern = pattern.replace(r"\<", r"\=").replace(r"\>", r"\=");
+    let tree = ast::parse::ParserBuilder::new().ignore_whitespace(ignores_whitespace).build().parse(&pattern);
+    tree.map_or(Ok(()), |tree| ast::visit(&tree, Differences { pattern: &pattern, ignores_whitespace }))
+}
+
+struct Differences<'p> {
+    pattern: &'p str,
+    /// Whether the flag `x` was set anywhere before this place.
+    ignores_whitespace: bool,
+}
+
+impl Differences<'_> {
+    fn follow(&mut self, flags: &ast::Flags) -> Result<(), &'static str> {
+        self.ignores_whitespace |= flags.flag_state(Flag::IgnoreWhitespace) == Some(true);
+        if flags.flag_state(Flag::CRLF).is_some() { Err(RECURSION) } else { Ok(()) }
+    }
+
+    fn check_class(&self, class: &ast::ClassBracketed) -> Result<(), &'static str> {
+        let text = &self.pattern[class.span.start.offset..class.span.end.offset];
+        // The parser takes leading dashes as plain characters, and PCRE as the start of a range.
+        if text[1..].trim_start_matches('^').strip_prefix("--").is_some_and(|rest| rest != "]") {
+            return Err(SET_OPERATION);
+        }
+        let mut chars = text.chars();
+        while let Some(c) = chars.next() {
+            if c == '\\' {
+                chars.next();
+            } else if self.ignores_whitespace && (c.is_whitespace() || c == '#') {
+                return Err(SPACE_IN_CLASS);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_literal(literal: &ast::Literal) -> Result<(), &'static str> {
+    if literal.kind == LiteralKind::Special(SpecialLiteralKind::VerticalTab) { Err(VERTICAL_SPACE) } else { Ok(()) }
+}
+
+impl ast::Visitor for Differences<'_> {
+    type Output = ();
+    type Err = &'static str;
+
+    fn visit_pre(&mut self, tree: &Ast) -> Result<(), Self::Err> {
+        match tree {
+            Ast::Flags(set) => self.follow(&set.flags),
+            Ast::Group(group) => group.flags().map_or(Ok(()), |flags| self.follow(flags)),
+            Ast::ClassBracketed(class) => self.check_class(class),
+            Ast::Literal(literal) => check_literal(literal),
+            Ast::Repetition(outer)
+                if outer.op.kind == RepetitionKind::OneOrMore && matches!(*outer.ast, Ast::Repetition(_)) =>
+            {
+                Err(POSSESSIVE)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Self::Err> {
+        match item {
+            ClassSetItem::Bracketed(_) => Err(NESTED_CLASS),
+            ClassSetItem::Literal(literal) => check_literal(literal),
+            _ => Ok(()),
+        }
+    }
+
+    fn visit_class_set_binary_op_pre(&mut self, _: &ast::ClassSetBinaryOp) -> Result<(), Self::Err> {
+        Err(SET_OPERATION)
+    }
+
+    fn finish(self) -> Result<(), Self::Err> {
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::service::documents::query::{Filter, Patch};
+    use serde_json::json;
 
     fn compiled(pattern: &str) -> Pattern {
         Pattern::new(pattern, "", &mut 0).expect("a valid pattern")
@@ -379,5 +610,34 @@ mod tests {
             ["aBd", "Cd", "Abd", "cD", "d"].map(|text| pattern.matches(text)),
             [true, true, false, false, false]
         );
+    }
+
+    #[test]
+    fn a_pattern_with_another_meaning_in_pcre_is_refused_but_still_parsed_for_the_log() {
+        let different = ["[+--]", "[--/]", "[a&&b]", "[a~~b]", "[a[b]]", "(?x)a[ _]b", "a++a", "a{2}+", r"\v", "(?R)"];
+        let with_option = json!({"$regex": "a[ _]b", "$options": "x"});
+        for test in different.map(|pattern| json!({ "$regex": pattern })).into_iter().chain([with_option]) {
+            for filter in [json!({"t": test}), json!({"$nor": [{"list": {"$elemMatch": {"t": test}}}]})] {
+                assert!(Filter::parse(&filter).expect("a filter").check_meaning().is_err(), "{filter}");
+            }
+            let patch = Patch::parse(&json!({"$pull": {"list": test}})).expect("a patch");
+            assert!(patch.check_meaning().is_err(), "{patch}");
+        }
+    }
+
+    #[test]
+    fn patterns_with_one_meaning_pass() {
+        for pattern in [
+            r"^[\w.+-]+@[\d_]$",
+            "[[:alpha:] ]",
+            r"[+\--]",
+            r"[a\&\&b\[]",
+            r"(?x) a [\x20\#] b",
+            "(a+)+a+?",
+            r"\\<[\<]",
+        ] {
+            let filter = Filter::parse(&json!({"t": {"$regex": pattern}})).expect("a filter");
+            assert_eq!(filter.check_meaning(), Ok(()), "{pattern}");
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! so a page can resume after a [key](Sort::key). A missing field sorts like null. An array sorts by its smallest
 //! element, or by its largest element in descending order.
 
-use super::filter_parser::FilterCost;
+use super::filter::FilterCost;
 use super::lean::{Lean, LeanValue};
 use super::order::encoded_len;
 use super::path::{Path, split_list};

@@ -54,6 +54,6 @@ fn the_longest_list_looks_up_its_ids() {
 fn an_entry_that_compares_the_id_with_a_number_is_replayed_as_before() {
     let (mut it, filter) = (Machinery::with_people(), Filter::parse(&json!({"_id": {"$ne": 1}})).expect("a filter"));
     it.load(["1", "2"].map(|id| json!({"_id": id})));
-    assert!(mistakes::check_command(&deletion(filter.clone())).is_err());
+    assert!(request_checks::check_command(&deletion(filter.clone())).is_err());
     assert_eq!(it.write(Write::DeleteWhere(filter)).map(|written| written.deleted), Ok(2));
 }

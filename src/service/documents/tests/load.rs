@@ -14,7 +14,7 @@ fn counting(value: Value) -> StoreQuery {
 }
 
 fn selecting(write: Write) -> StoreQuery {
-    by_filter::question(&StoreCommand::Write(vec![step(write)])).expect("a write by filter")
+    by_filter::match_query(&StoreCommand::Write(vec![step(write)])).expect("a write by filter")
 }
 
 fn job(it: &Machinery, query: StoreQuery) -> QueryJob {

@@ -48,7 +48,7 @@ impl Machinery {
 
     /// Evaluates the filters of a command, as the receiving node does before the proposal.
     pub(super) fn resolved(&self, command: StoreCommand) -> PreparedCommand {
-        let Some(question) = by_filter::question(&command) else { return command.into() };
+        let Some(question) = by_filter::match_query(&command) else { return command.into() };
         let Some(QueryAnswer::Matched(matched)) = self.ask(question) else { panic!("another answer") };
         PreparedCommand { matched, new_ids: vec![format!("new{}", self.at)], ..command.into() }
     }

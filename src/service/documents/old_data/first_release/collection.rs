@@ -89,7 +89,7 @@ impl FirstCollection {
         let parsed = |document: Option<&Document>| document.filter(|_| !self.indexes.is_empty()).map(fields);
         let (old, new) = (parsed(self.plain.get(id).map(|it| &it.document)), parsed(document.as_ref()));
         let change = self.plain.prepare(id, self.plain.find(id), document, false)?;
-        let (mut takes, mut gives, mut keys) = (change.takes, change.gives, Vec::new());
+        let (mut takes, mut gives, mut keys) = (change.new_bytes, change.old_bytes, Vec::new());
         for index in self.indexes.values_mut().filter(|index| index.progress.covers(id)) {
             let [old_key, new_key] = [&old, &new].map(|value| index.key(id, value.as_ref()?));
             if let Some((holder, values)) = new.as_ref().and_then(|new| index.conflict(id, new)) {

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 /// Maximum number of waiting calls; further calls are processed immediately.
 const WAITING_MAX: usize = 4096;
 
-/// A call that waits until all named collections exist.
+/// A call that waits until all configured collections exist.
 pub(super) enum HeldCall {
     Command(RunCommand, Reply<RunCommand>),
     Query(RunQuery, Reply<RunQuery>),
@@ -40,20 +40,20 @@ pub(super) enum NextStep {
     Wait,
 }
 
-/// The named collections that are not created yet, and the calls that wait for them.
+/// The configured collections that are not created yet, and the calls that wait for them.
 #[derive(Default)]
-pub(super) struct Named {
+pub(super) struct ConfiguredCollections {
     missing: VecDeque<String>,
     /// Whether the list of existing collections was read.
-    looked: bool,
+    has_read_list: bool,
     /// Whether the last step has to be repeated.
-    again: bool,
+    needs_retry: bool,
     waiting: Vec<HeldCall>,
 }
 
-impl Named {
+impl ConfiguredCollections {
     pub(super) fn new(names: Vec<String>) -> Self {
-        Named { missing: names.into(), ..Named::default() }
+        ConfiguredCollections { missing: names.into(), ..ConfiguredCollections::default() }
     }
 
     /// Returns the collections that are not created yet.
@@ -90,11 +90,11 @@ impl Named {
     }
 
     pub(super) fn next_step(&mut self) -> NextStep {
-        if self.again {
+        if self.needs_retry {
             return NextStep::Wait;
         }
         match self.missing.front() {
-            Some(_) if !self.looked => NextStep::ReadCollections,
+            Some(_) if !self.has_read_list => NextStep::ReadCollections,
             Some(name) => NextStep::Create(StoreCommand::CreateCollection(name.clone(), CollectionOptions::default())),
             None => NextStep::Answer(std::mem::take(&mut self.waiting)),
         }
@@ -103,7 +103,7 @@ impl Named {
     /// Removes the collections that exist from the list of missing ones.
     pub(super) fn found(&mut self, stats: &StoreStats) {
         self.missing.retain(|name| stats.collections.iter().all(|it| it.name != *name));
-        self.looked = true;
+        self.has_read_list = true;
     }
 
     /// Handles the outcome for the first missing collection.
@@ -114,18 +114,18 @@ impl Named {
             Err(DocumentError::Refused { why, .. }) => {
                 ::log::error!(target: "nodewright::documents", "cannot create a configured collection: {why}");
             }
-            Err(_) => return self.repeat_later(), // creating a collection twice is harmless
+            Err(_) => return self.retry_later(), // creating a collection twice is harmless
         }
         self.missing.pop_front();
     }
 
-    pub(super) fn repeat_later(&mut self) {
-        self.again = true;
+    pub(super) fn retry_later(&mut self) {
+        self.needs_retry = true;
     }
 
     /// Returns whether the last step has to be repeated now, and clears the flag.
-    pub(super) fn repeats(&mut self) -> bool {
-        std::mem::take(&mut self.again)
+    pub(super) fn take_retry(&mut self) -> bool {
+        std::mem::take(&mut self.needs_retry)
     }
 
     /// Removes the calls whose deadline has passed. Returns them, and the reason for their callers.
