@@ -3,8 +3,7 @@
 use super::super::catalog::File;
 use super::super::durability::Durability;
 use super::super::name::percent_decode;
-use super::client_error::ClientError;
-use super::request_error::{ErrorCode, RequestError};
+use super::errors::{ClientError, ErrorCode, RequestError};
 use crate::base::error::texts::Cause;
 
 /// The first line of `FILE LIST`.

@@ -21,8 +21,8 @@
 //! [ends the session](JsonRequest::EndSession) at any node, which uses the highest number. The log refuses all lower
 //! numbers from then on. So the unanswered write precedes the end in the log, or it has no effect.
 
-use super::client_error::ClientError;
 use super::client_replies::OK;
+use super::errors::ClientError;
 use super::expected_version::ExpectedVersion;
 use crate::service::ring::catalog::{Barrier, Description, Labels, PartChoice};
 use crate::service::ring::hashing::Hash;

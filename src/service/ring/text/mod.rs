@@ -81,21 +81,19 @@
 //! # Files
 //!
 //! `request` has the requests as values, `parser` reads them from a connection, and [`json`] has those with a JSON
-//! argument. [`reply`] writes the replies, and [`client_replies`] reads them. `request_error` is what a node answers
-//! after a failure, and `client_error` what a client returns.
+//! argument. [`reply`] writes the replies, and [`client_replies`] reads them. `errors` has the failures of both sides.
 
-mod client_error;
 pub mod client_replies;
+mod errors;
 mod expected_version;
 pub mod json;
 mod parser;
 pub mod reply;
 mod request;
-mod request_error;
 #[cfg(test)]
 mod tests;
 
-pub use client_error::ClientError;
+pub use errors::ClientError;
 pub use expected_version::ExpectedVersion;
 pub use parser::{HEADER_BYTES_MAX, ParsedInput, RequestParser, parse};
 pub use request::{AfterError, ChunkName, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX};

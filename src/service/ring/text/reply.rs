@@ -15,8 +15,8 @@ use bytes::Bytes;
 use std::fmt::{self, Write};
 
 pub use super::client_replies::CSV_HEADER;
-pub(crate) use super::request_error::explanation;
-pub use super::request_error::{ErrorCode, RequestError, effect, error, error_with_code};
+pub(crate) use super::errors::explanation;
+pub use super::errors::{ErrorCode, RequestError, effect, error, error_with_code};
 
 /// A reply, or a piece of a long one.
 #[derive(Clone, PartialEq, Eq, Debug)]
