@@ -1,4 +1,5 @@
 use super::*;
+use crate::base::error::ErrorKind;
 use crate::component::{
     self, Answers, AnyCall, ComponentEffect, Context, EndReason, ErasedInput, Lane, NetComponent, PeerRole, ReplyTo,
     To, Token, answer_to,
@@ -236,7 +237,9 @@ fn what_cannot_be_asked_is_refused_before_it_is_sent() {
     for _ in 0..2 {
         assert!(answers(driven.call(ask("echo"), TIMEOUT).1).is_empty());
     }
-    assert!(refusal(&answers(driven.call(ask("echo"), TIMEOUT).1)[0]).contains("2 requests wait for beta"));
+    let busy = answers(driven.call(ask("echo"), TIMEOUT).1);
+    assert!(refusal(&busy[0]).contains("2 requests wait for beta"));
+    assert!(busy[0].as_ref().is_err_and(|error| error.kind() == ErrorKind::Overloaded));
     assert!(answers(driven.call(to(NodeId(3)), TIMEOUT).1).is_empty());
     assert!(refusal(&answers(driven.call(to(NodeId(3)), TIMEOUT).1)[0]).contains("3 requests wait"));
     // An answer, a timeout and an end each make room again.

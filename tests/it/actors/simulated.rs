@@ -1,7 +1,7 @@
 use super::{EXPLOSIVE, List, NAMES, Order, T, lists};
 use nodewright::actor::{Actors, TellFailed};
 use nodewright::component::ComponentStack;
-use nodewright::error::Effect;
+use nodewright::error::{Effect, ErrorKind};
 use nodewright::sim::{NodeIndex, World};
 use nodewright::{CallError, Node};
 use std::time::Duration;
@@ -213,7 +213,9 @@ fn states_timers_and_idempotency_keys_survive_a_rest_and_a_restart_of_all() {
     world.all().for_each(|node| world.crash(node));
     world.all().for_each(|node| world.restart(node, true));
     assert_eq!(push_once(&mut world, 1, 1), Ok(vec![1]));
-    fails(push_once(&mut world, 2, 5), Effect::Unknown, "another message");
+    let reused = push_once(&mut world, 2, 5);
+    assert_eq!(reused.as_ref().map_err(CallError::kind), Err(ErrorKind::KeyReused));
+    fails(reused, Effect::Unknown, "another message");
     world.run_for(29 * SECOND - world.now().since(set_at));
     assert_eq!(ask(&mut world, "a", Order::Read), Ok(vec![1]));
     world.run_for(3 * SECOND);
@@ -251,7 +253,11 @@ fn a_full_mailbox_refuses_at_once_and_delays_no_other_key() {
     (0..4).for_each(|_| tell(&mut world, "busy", Order::Wait(5)));
     world.run_for(SECOND);
     let begin = world.now();
-    (0..3).for_each(|node| fails(ask_at(&mut world, node, "busy", Order::Push(1)), Effect::NotDone, "busy"));
+    for node in 0..3 {
+        let refused = ask_at(&mut world, node, "busy", Order::Push(1));
+        assert_eq!(refused.as_ref().map_err(CallError::kind), Err(ErrorKind::Overloaded));
+        fails(refused, Effect::NotDone, "busy");
+    }
     assert_eq!(ask(&mut world, "other", Order::Push(1)), Ok(vec![1]));
     assert!(world.now().since(begin) < SECOND);
     flush(&mut world).unwrap();

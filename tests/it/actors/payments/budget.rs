@@ -1,5 +1,6 @@
 use super::Step::*;
 use super::*;
+use nodewright::error::ErrorKind;
 
 #[test]
 fn a_budget_full_of_keys_recovers_without_a_successful_call() {
@@ -8,7 +9,8 @@ fn a_budget_full_of_keys_recovers_without_a_successful_call() {
         (0..20).for_each(|key| begin(&mut world, node, Some(key), vec![]));
         world.run_for(SECOND);
         pass_minutes(&mut world, 9);
-        assert!(ask_once::<Payer>(&mut world, node, 99, vec![]).unwrap_err().to_string().contains("budget"));
+        let error = ask_once::<Payer>(&mut world, node, 99, vec![]).unwrap_err();
+        assert!(error.kind() == ErrorKind::NoSpace && error.to_string().contains("budget"), "{error:?}");
         pass_minutes(&mut world, 17);
         assert_eq!(ask_once::<Payer>(&mut world, node, 99, vec![]), Ok(0));
     }
