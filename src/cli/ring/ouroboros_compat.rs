@@ -214,7 +214,7 @@ struct ServeArgs {
 
 pub(crate) fn run(args: &RunArgs, terminal: &Terminal) -> Result<(), CliError> {
     let listen = args.listen();
-    let port = listen.rsplit(':').next().unwrap_or_default();
+    let port = crate::base::address::split(&listen).1.unwrap_or_default();
     let dir = args.dir.clone().unwrap_or_else(|| PathBuf::from("nodes").join(port));
     let mut words: Vec<std::ffi::OsString> =
         ["serve", "--exact-split", "--visible-parts", "--may-join", "--listen", &listen, "--dir"]
