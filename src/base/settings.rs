@@ -245,9 +245,11 @@ impl Setting for u64 {
     }
 }
 
-/// Reads `500ms`, `20s`, `1.5s`, `10m`, `2h`, `7d` or `1h 30m`, for files, variables and options alike.
+/// Reads `500ms`, `20s`, `1.5s`, `10m`, `2h`, `7d` or `1h 30m`, for files, variables, options and URLs alike.
 pub(crate) fn duration(text: &str) -> Option<Duration> {
-    humantime::parse_duration(text).ok()
+    // The parser panics if a sum overflows by exactly one second, as `18446744073709551615s1000ms` does. Such texts are longer.
+    const TEXT_BYTES_MAX: usize = 24;
+    (text.len() <= TEXT_BYTES_MAX).then(|| humantime::parse_duration(text).ok())?
 }
 
 impl Setting for Duration {
@@ -412,7 +414,7 @@ mod tests {
         for (text, minutes) in [("10m", 10), ("10min", 10), ("1.5h", 90), ("1h 30m", 90), ("7d", 7 * 24 * 60)] {
             assert_eq!(duration(text), Some(Duration::from_mins(minutes)), "{text}");
         }
-        for text in ["", "5", "s", "-1s", "1,5s", "5x"] {
+        for text in ["", "5", "s", "-1s", "1,5s", "5x", "18446744073709551615s1000ms"] {
             assert_eq!(duration(text), None, "{text}");
         }
     }

@@ -129,8 +129,8 @@ impl HttpRequest {
     /// Returns the timeout from the query, such as `within=500ms`. A bare number means seconds.
     fn within(&self) -> Result<Duration, Problem> {
         let Some(text) = self.query.get("within") else { return Ok(TIMEOUT) };
-        let timeout = text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text));
-        match timeout.ok().filter(|timeout| (Duration::from_millis(1)..=TIMEOUT_MAX).contains(timeout)) {
+        let timeout = text.parse().map(Duration::from_secs).ok().or_else(|| crate::base::settings::duration(text));
+        match timeout.filter(|timeout| (Duration::from_millis(1)..=TIMEOUT_MAX).contains(timeout)) {
             Some(timeout) => Ok(timeout),
             None => Err(Problem::bad("within", format!("bad timeout '{text}': use 500ms, 10s or 2m (at most 5m)"))),
         }

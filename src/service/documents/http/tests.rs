@@ -268,6 +268,7 @@ fn bad_heads_are_refused_and_say_why() {
     refused(ask(to, "GET", "/v1/status?within=1y", ""), 400, "within");
     refused(ask(to, "GET", "/v1/collections?within=1s&within=2s", ""), 400, "query");
     refused(ask(to, "GET", "/v1/collections?within=0s", ""), 400, "within");
+    refused(ask(to, "GET", "/v1/collections?within=18446744073709551615s1000ms", ""), 400, "within");
     refused(ask(to, "GET", "/v1/outcome/zz", ""), 400, "idempotency_key");
     refused(ask(to, "GET", "/v1/collections/%ff", ""), 400, "path");
     refused(ask(to, "GET", "/v1/collections/c/documents/%c3%28", ""), 400, "path");
