@@ -1,13 +1,15 @@
-//! The open connections of a port, and their requests and watches. This is the one rule for load:
+//! Admission control for one port: decides which connections, requests and watches the server takes under load.
 //!
-//! | what | limit | without room |
-//! |---|---|---|
-//! | a connection | [`ConnectionLimit`] | an idle one is *displaced*: it has two seconds left, in which a request gets status 503 |
-//! | a request | three quarters of the connections | refused, or a stalled one or one of a larger client is displaced |
-//! | the work for a request | the [`Turns`] of its front | waits for a limited time, and is then refused |
-//! | a watch | [`Turns`]; it is no longer a connection | refused |
+//! - **Connections.** At the [`ConnectionLimit`], a new connection *displaces* an idle one. The displaced connection is
+//!   closed two seconds later, and a request that arrives on it meanwhile gets status 503.
+//! - **Requests** may occupy three quarters of the connections. A further request displaces one that has stalled, or one
+//!   of a client that has more requests. If there is none, it is refused.
+//! - **Work.** Before its handler runs, a request waits for a permit of its front's [`Turns`]. It is refused if that
+//!   takes too long.
+//! - **Watches** stay open for hours, so they have permits of their own and do not count as connections.
 //!
-//! Probes need no room. A refusal has the effect "not done", and the [`LoadMeter`] counts it.
+//! The health probes bypass the limits for requests and work. A refused request has changed nothing, and the
+//! [`LoadMeter`] counts it.
 
 use super::meter::{Counted, Load, LoadMeter};
 use super::turns::{Owner, Turn, Turns};
@@ -25,7 +27,8 @@ use tokio::sync::{Notify, Semaphore};
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// Time that a displaced connection has left. Its client may have sent a request already, and must learn the effect.
 const LEAVING_TIME: Duration = Duration::from_secs(2);
-/// So many displaced connections may stay for that time, or a quarter of the limit if that is more.
+/// Number of displaced connections that get [`LEAVING_TIME`], or a quarter of the limit if that is more. Further ones
+/// are closed at once.
 const LEAVING_MIN: usize = 64;
 /// How long a request without a timeout of its own waits for its turn.
 pub(crate) const TURN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,7 +42,7 @@ pub(crate) struct Connections {
     started: Instant,
 }
 
-/// Something that happens once.
+/// A flag that is set once, and that tasks can wait for.
 #[derive(Default)]
 struct Signal {
     is_raised: AtomicBool,
@@ -57,7 +60,7 @@ impl Signal {
     }
 
     async fn wait(&self) {
-        // The future is notified from its creation on, so no raise falls between it and the look.
+        // `notified` must be created before the flag is read: a `raise` between the two steps would otherwise be missed.
         let raised = self.raised.notified();
         if !self.is_raised() {
             raised.await;
@@ -133,7 +136,7 @@ impl AcceptedConnection {
         }
     }
 
-    /// Ends [`AcceptedConnection::serve`].
+    /// Aborts the connection at once: [`AcceptedConnection::serve`] returns.
     #[cfg(feature = "http")]
     pub(super) fn cut(&self) {
         self.0.cut.raise();
@@ -199,7 +202,7 @@ impl AcceptedConnection {
     pub(crate) async fn transfer(&self, turns: &Turns, owner: &Owner) -> Result<RequestInProgress, NoRoom> {
         let mut request = self.request()?;
         request._turn = Some(self.turn(turns, owner, TURN_TIMEOUT).await?);
-        // From here on, it may be the client that stalls.
+        // The wait for the permit was not the client's fault. From here on, a pause counts as a stall again.
         self.progress();
         Ok(request)
     }

@@ -29,7 +29,7 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 pub(crate) const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
 /// The type of a response with server-sent events.
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
-/// How long a read goes on after its client has closed.
+/// How long a reading request may still take after its client has closed its side of the connection.
 const READ_AFTER_CLOSE: Duration = Duration::from_secs(1);
 
 /// When a connection ends.
@@ -41,7 +41,7 @@ pub(crate) struct ExchangeRules {
     pub(crate) idle_timeout: Duration,
     /// Timeout for a client that stops reading its response.
     pub(crate) write_timeout: Duration,
-    /// Tells what a close means for a request.
+    /// Tells what happens to a request if its client closes its side of the connection.
     pub(crate) after_close: fn(&Request) -> AfterClose,
 }
 
@@ -56,9 +56,9 @@ impl ExchangeRules {
 /// more to say and waits for the response, as netcat does (RFC 9112, section 9.6).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AfterClose {
-    /// For a write: its client may go on to write something newer.
+    /// Cancels the request. For a write: the client may have given up and sent a newer one, which this must not overwrite.
     Cancel,
-    /// For a read: it gets a response if that begins within a second. So abandoned reads do not pile up.
+    /// Sends the response if it begins within a second. For a read: netcat gets its answer, and abandoned reads end.
     AnswerSoon,
 }
 
@@ -79,8 +79,8 @@ impl AfterClose {
         }
     }
 
-    /// Lets a close also end the body of `response`, if there is work behind that body: a watch, or a long write that
-    /// sends signs of life. A download learns of a client that has gone from its next bytes.
+    /// Makes the body of `response` end when the client closes, if producing that body is work: a watch, or a long write
+    /// that sends keep-alive bytes. A download needs no such help, because sending to a client that has gone fails.
     fn watch_body(self, response: Response, socket: &SharedSocket) -> Response {
         if response.body().size_hint().exact().is_some() || self != AfterClose::Cancel && !has_events(&response) {
             return response;
@@ -172,7 +172,7 @@ async fn serve_stream<F: Future<Output = Response> + Send>(
         let (after_close, response) = ((rules.after_close)(&request), answer(request));
         async move {
             let mut response = tokio::select! {
-                // The close comes first, so that a write which has waited in the socket does not even begin.
+                // The close is checked first: a write may have waited in the socket until its client gave up.
                 biased;
                 () = after_close.ends(socket) => return Err(client_closed()),
                 response = response => response,

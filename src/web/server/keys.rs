@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// An open stream checks its key so often, and waits so long for a majority. With [`CONFIRMED_FOR`], that is below 5 s.
+/// The interval at which an open stream checks its key, and its timeout for a majority. Together with [`CONFIRMED_FOR`],
+/// they end the stream within 5 s after the key is removed.
 const STREAM_PAUSE: Duration = Duration::from_millis(250);
 const STREAM_TIMEOUT: Duration = Duration::from_millis(2500);
 
@@ -23,7 +24,7 @@ pub trait KeySource: Send + Sync + 'static {
     fn read_keys(&self, confirmed: bool, timeout: Duration) -> KeysFuture;
 }
 
-/// See the module.
+/// Caches the confirmed keys, and checks requests against them.
 pub struct KeyChecker {
     source: Box<dyn KeySource>,
     /// The newest confirmed keys, with the start of their read.
@@ -118,7 +119,7 @@ impl KeyChecker {
         };
         match decide() {
             Some(decided) => decided,
-            // The holder of the turn may have read enough for this request, too.
+            // While this request waited for the lock, another one may have read keys that are recent enough for it.
             None => timeout(patience, read_until_decided)
                 .await
                 .ok()

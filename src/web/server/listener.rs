@@ -4,7 +4,7 @@ use super::connections::{AcceptedConnection, Connections};
 use super::handshake;
 use super::limits::{HttpLimits, connections_by_default};
 use super::meter::LoadMeter;
-use super::pauses::{LOOK_EVERY, Pauses};
+use super::pauses::{CHECK_INTERVAL, Pauses};
 use super::socket::Socket;
 use super::spread::Spread;
 use crate::web::tls::{Acceptor, ServerCertificate};
@@ -49,7 +49,7 @@ impl PortRules {
         }
     }
 
-    /// Returns the rules for a port that has only a page. That port has so many streams of events as connections.
+    /// Returns the rules for a port that has only a page. It allows as many event streams as connections.
     pub(crate) fn of_page(connections: Option<usize>, certificate: Option<ServerCertificate>) -> Self {
         // The REST API may need the other half of the sockets.
         let connections = connections.unwrap_or_else(|| connections_by_default() / 2);
@@ -57,7 +57,7 @@ impl PortRules {
     }
 }
 
-/// What answers on a port.
+/// The protocol that answers on a port: the REST API, the pages, or the ring's gateway.
 pub(crate) trait Front: Send + Sync + 'static {
     /// Decides whether a new connection gets a place. To refuse, a front may write a short reply without waiting.
     fn admits(&self, _from: SocketAddr, _stream: &TcpStream) -> bool {
@@ -96,12 +96,12 @@ pub(crate) async fn serve(
     let acceptor = rules.certificate.map(Acceptor::start);
     let (pauses, mut pause_count) = (Arc::new(Pauses::new()), 0);
     loop {
-        let accepting = tokio::time::timeout(LOOK_EVERY, accept(&listener, &mut stopping));
+        let accepting = tokio::time::timeout(CHECK_INTERVAL, accept(&listener, &mut stopping));
         let Some(accepted) = accepting.await.transpose() else { break };
         if pauses.count() != pause_count {
             pause_count = pauses.count();
             tasks.abort_all();
-            // The system has taken these connections during the pause.
+            // The kernel has queued connections during the pause. Their requests are as old, so they are closed too.
             while socket2::SockRef::from(&listener).accept().is_ok() {}
             continue;
         }

@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// An overload is shown for so long after its last refusal, and is logged at most so often.
+/// How long the server counts as overloaded after a refusal. Also the minimum time between two warnings in the log.
 const SHOWN_FOR: Duration = Duration::from_secs(60);
 
-/// See the module. Several ports may share one meter.
+/// The gauges and counters of the load. Several ports may share one meter.
 #[derive(Default, Debug)]
 pub struct LoadMeter {
     counts: [AtomicU64; 5],
@@ -29,7 +29,7 @@ pub(crate) enum Load {
     Displaced,
 }
 
-/// Counts until it is dropped.
+/// Adds one to a gauge for as long as it lives.
 pub(super) struct Counted(Arc<LoadMeter>, Load);
 
 impl LoadMeter {

@@ -1,7 +1,7 @@
-//! Notices that the server has stood still for long, as in a paused container or a suspended machine.
+//! Detects that the process has stalled for long, as in a paused container or on a suspended machine.
 //!
-//! Requests wait in the sockets meanwhile, and their timeouts begin only when they are read. A repeated write could thus
-//! outlast its idempotency key, and be done twice. So such a pause ends all connections.
+//! Requests wait in the sockets meanwhile, and their timeouts begin only when they are read. The retry of a write could
+//! thus be read after its idempotency key has expired, and be applied twice. So such a pause closes all connections.
 
 use crate::base::time::Time;
 use crate::runtime::transport::TransportClock;
@@ -11,15 +11,16 @@ use std::sync::{Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-/// A longer time between two calls of [`Pauses::count`] is a pause. The life of a key allows a minute for a request's way.
+/// A longer time between two calls of [`Pauses::count`] is a pause. This must stay below the minute that the lifetime of
+/// an idempotency key allows for a request in transit.
 const GAP_MAX: Duration = Duration::from_secs(30);
 /// A server without work calls [`Pauses::count`] this often.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Pauses {
     /// Unlike `Instant`, this clock counts the time in suspend.
     clock: TransportClock,
-    /// The time of the last look, and the number of pauses until then.
+    /// The time of the last check, and the number of pauses until then.
     seen: Mutex<(Time, u64)>,
 }
 

@@ -12,15 +12,15 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// Time between two looks at a socket with unread bytes. Such a socket is always readable, so no event tells its close.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+/// How often a socket with unread bytes is polled for its close. Such a socket is always readable, so no event reports it.
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Shows the end of the input, also behind unread bytes.
 #[cfg(target_os = "linux")]
 const INPUT_ENDS: PollFlags = PollFlags::RDHUP;
 #[cfg(not(target_os = "linux"))]
 const INPUT_ENDS: PollFlags = PollFlags::HUP;
 
-/// See the module. Clones share the socket.
+/// A socket that hyper reads and writes, while the request in progress watches it for a close. Clones share the socket.
 pub(crate) struct SharedSocket<S = Socket>(Arc<Mutex<S>>);
 
 impl<S> Clone for SharedSocket<S> {
@@ -43,7 +43,7 @@ impl<S: DerefMut<Target = dyn ByteStream>> SharedSocket<S> {
         self.shows(INPUT_ENDS)
     }
 
-    /// The system still delivers the bytes from before a reset.
+    /// Returns whether the client has reset the connection. A read does not tell, while earlier bytes are still buffered.
     #[cfg(all(feature = "ring", feature = "http"))]
     pub(crate) fn was_reset(&self) -> bool {
         self.shows(PollFlags::ERR)
@@ -57,14 +57,14 @@ impl<S: DerefMut<Target = dyn ByteStream>> SharedSocket<S> {
     /// Waits until [`SharedSocket::has_closed`]. Only the task that reads the socket may call this, because a socket wakes
     /// one reader.
     pub(crate) async fn closes(&self) {
-        let mut next_look: Option<Pin<Box<Sleep>>> = None;
+        let mut next_poll: Option<Pin<Box<Sleep>>> = None;
         poll_fn(|cx| {
             let unread: io::Result<usize> = ready!(self.lock().tcp().poll_peek(cx, &mut ReadBuf::new(&mut [0])));
             if !matches!(unread, Ok(1..)) || self.has_closed() {
                 return Poll::Ready(());
             }
-            while next_look.as_mut().is_none_or(|it| it.as_mut().poll(cx).is_ready()) {
-                next_look = Some(Box::pin(sleep(LOOK_PAUSE)));
+            while next_poll.as_mut().is_none_or(|it| it.as_mut().poll(cx).is_ready()) {
+                next_poll = Some(Box::pin(sleep(CLOSE_POLL_INTERVAL)));
             }
             Poll::Pending
         })

@@ -5,7 +5,7 @@ use std::thread::{Builder, JoinHandle};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-/// So many open connections stay on the first thread. Most servers thus never start another one.
+/// Up to this number, all connections stay on the first thread. Most servers thus never start another one.
 const FEW_CONNECTIONS: usize = 16;
 
 /// The threads of one port. The first is the caller's.
@@ -33,7 +33,7 @@ impl Spread {
             return Handle::current();
         }
         self.chosen += 1;
-        // The first thread has a lead, and so the others get as many connections before it gets more.
+        // The first thread has `FEW_CONNECTIONS` already, so it is skipped until the others have as many.
         let skips_first = open < FEW_CONNECTIONS * self.threads_max;
         let choices = self.threads_max - usize::from(skips_first);
         let Some(at) = self.chosen.checked_rem(choices).filter(|at| at + 1 < self.threads_max) else {

@@ -1,7 +1,7 @@
-//! Shares a limited number of places among clients, so that none of them can starve the others.
+//! A semaphore that shares its permits fairly among clients, so that none of them can starve the others.
 //!
-//! A client gets a further place only while it holds fewer than three times the free ones. So one client takes at most
-//! three quarters, and the next one three quarters of the rest. A place that becomes free goes to the waiting client that
+//! A client gets a further permit only while it holds fewer than three times the free ones. So one client takes at most
+//! three quarters, and the next one three quarters of the rest. A released permit goes to the waiting client that
 //! holds the fewest. The requests of one client keep their order.
 //!
 //! The queue has no bound of its own: each waiter belongs to a connection, and those are limited.
@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// Whom a request counts for.
+/// The client whose share a request uses.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Owner {
     Network(IpAddr),
@@ -26,10 +26,10 @@ impl Owner {
     }
 }
 
-/// See the module.
+/// The semaphore.
 pub(crate) struct Turns(Arc<Mutex<Table>>);
 
-/// A place, or a position in the queue. Dropping it gives up either.
+/// A permit, or a position in the queue for one. Dropping it gives up either.
 pub(crate) struct Turn {
     table: Arc<Mutex<Table>>,
     owner: Owner,
@@ -41,7 +41,7 @@ struct Table {
     free: usize,
     last_ticket: u64,
     shares: BTreeMap<Owner, Share>,
-    /// The owners that wait, each behind its [`Share::rank`]. The first one is next.
+    /// The waiting owners, ordered by their [`Share::rank`]. The first one gets the next permit.
     queue: BTreeSet<((usize, u64), Owner)>,
 }
 
@@ -52,7 +52,7 @@ struct Share {
 }
 
 impl Share {
-    /// Returns the number of held places and the oldest ticket, if the owner waits.
+    /// Returns the number of held permits and the oldest ticket, if the owner waits.
     fn rank(&self) -> Option<(usize, u64)> {
         Some((self.held, *self.waiting.first_key_value()?.0))
     }
@@ -63,7 +63,7 @@ impl Table {
         held < self.free.saturating_mul(3)
     }
 
-    /// Changes the share of `owner`, and keeps the count of free places and the queue in step.
+    /// Changes the share of `owner`, and keeps the count of free permits and the queue in step.
     fn change<T>(&mut self, owner: &Owner, change: impl FnOnce(&mut Share) -> T) -> T {
         let share = self.shares.entry(owner.clone()).or_default();
         let (held, rank) = (share.held, share.rank());
@@ -80,13 +80,13 @@ impl Table {
         result
     }
 
-    /// Gives the free places to those that wait.
+    /// Gives the free permits to those that wait.
     fn grant(&mut self) {
         while let Some((_, owner)) = self.queue.first().filter(|((held, _), _)| self.has_room_beside(*held)).cloned() {
             self.change(&owner, |share| {
                 if let Some((_, waiter)) = share.waiting.pop_first() {
                     share.held += 1;
-                    let _ = waiter.send(()); // if it has just given up, its `Turn` frees the place
+                    let _ = waiter.send(()); // if it has just given up, its `Turn` releases the permit
                 }
             });
         }
@@ -98,10 +98,10 @@ impl Turns {
         Turns(Arc::new(Mutex::new(Table { free: places, ..Table::default() })))
     }
 
-    /// Takes a place, if `owner` need not wait for one.
+    /// Takes a permit, if `owner` need not wait for one.
     pub(crate) fn try_take(&self, owner: &Owner) -> Option<Turn> {
         let mut table = lock(&self.0);
-        // This overtakes nobody with fewer places: such a waiter would have got a free one.
+        // This overtakes nobody with fewer permits: such a waiter would have got a free one.
         if !table.has_room_beside(table.shares.get(owner).map_or(0, |share| share.held)) {
             return None;
         }
@@ -109,7 +109,7 @@ impl Turns {
         Some(self.new_turn(&mut table, owner))
     }
 
-    /// Waits for a place.
+    /// Waits for a permit.
     pub(crate) async fn take(&self, owner: &Owner) -> Turn {
         let (waiter, granted) = oneshot::channel();
         let turn = {
