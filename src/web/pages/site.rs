@@ -7,8 +7,9 @@ use super::live::Streams;
 use super::page::{self, FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView, Scripts};
 use crate::base::access_key::{AccessKey, Need, Right};
 use crate::web::server::auth::{self, AccessError, BearerToken};
-use crate::web::server::connections::{TURN_TIMEOUT, keep_until_sent};
+use crate::web::server::connections::{PERMIT_TIMEOUT, keep_until_sent};
 use crate::web::server::exchange::{self, AfterClose, EVENT_STREAM, ExchangeRules, UNBUFFERED};
+use crate::web::server::fair_semaphore::{FairSemaphore, Owner};
 use crate::web::server::keys::KeyChecker;
 use crate::web::server::limits::HttpLimits;
 use crate::web::server::listener::{self, Client, Front, PortRules};
@@ -17,7 +18,6 @@ use crate::web::server::origins::WebOrigin;
 use crate::web::server::probes::{Probe, Probes};
 use crate::web::server::socket::Socket;
 use crate::web::server::thread::ServerThread;
-use crate::web::server::turns::{Owner, Turns};
 use axum_core::body::Body;
 use axum_core::extract::Request;
 use axum_core::response::{IntoResponse, Response};
@@ -58,8 +58,8 @@ pub struct Site {
     keys: Option<Arc<KeyChecker>>,
     probes: Option<Arc<Probes>>,
     streams: Streams,
-    workers: Turns,
-    uploads: Turns,
+    workers: FairSemaphore,
+    uploads: FairSemaphore,
 }
 
 impl Site {
@@ -77,8 +77,8 @@ impl Site {
             page,
             gate: Gate::new(token, hosts, public_url),
             streams: Streams::default(),
-            workers: Turns::new(WORKERS_MAX),
-            uploads: Turns::new(UPLOADS_MAX),
+            workers: FairSemaphore::new(WORKERS_MAX),
+            uploads: FairSemaphore::new(UPLOADS_MAX),
         })
     }
 
@@ -225,8 +225,8 @@ impl Site {
     /// Reads the body, and calls the page on a worker thread.
     async fn ask_page(&self, mut request: PageRequest, body: Body, client: &Client, owner: &Owner) -> PageReply {
         let (bytes_max, upload) = match self.page.upload_bytes_max(&request.path).filter(|_| request.is_post) {
-            Some(bytes_max) => match client.connection.turn(&self.uploads, owner, BODY_TIMEOUT).await {
-                Ok(turn) => (bytes_max, Some(turn)),
+            Some(bytes_max) => match client.connection.permit(&self.uploads, owner, BODY_TIMEOUT).await {
+                Ok(permit) => (bytes_max, Some(permit)),
                 Err(_) => return PageReply::text(503, BUSY),
             },
             None => (FORM_BYTES_MAX, None),
@@ -242,12 +242,12 @@ impl Site {
                 return PageReply::text(400, &format!("{why} Send fewer files at once."));
             }
         }
-        let Ok(worker) = client.connection.turn(&self.workers, owner, TURN_TIMEOUT).await else {
+        let Ok(worker) = client.connection.permit(&self.workers, owner, PERMIT_TIMEOUT).await else {
             return PageReply::text(503, BUSY);
         };
         let page = self.page.clone();
         let work = tokio::task::spawn_blocking(move || {
-            // The thread keeps the turns, because the work goes on if the client disconnects.
+            // The thread keeps the permits, because the work goes on if the client disconnects.
             let _turns = (worker, upload);
             page.answer(&request).unwrap_or_else(|| match (request.is_post, request.path.as_str()) {
                 (false, "/") => document(&*page, 200, &page.view(), Scripts::Live),

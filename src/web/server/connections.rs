@@ -4,15 +4,15 @@
 //!   closed two seconds later, and a request that arrives on it meanwhile gets status 503.
 //! - **Requests** may occupy three quarters of the connections. A further request displaces one that has stalled, or one
 //!   of a client that has more requests. If there is none, it is refused.
-//! - **Work.** Before its handler runs, a request waits for a permit of its front's [`Turns`]. It is refused if that
+//! - **Work.** Before its handler runs, a request waits for a permit of its front's [`FairSemaphore`]. It is refused if that
 //!   takes too long.
 //! - **Watches** stay open for hours, so they have permits of their own and do not count as connections.
 //!
 //! The health probes bypass the limits for requests and work. A refused request has changed nothing, and the
 //! [`LoadMeter`] counts it.
 
+use super::fair_semaphore::{FairSemaphore, Owner, Permit};
 use super::meter::{Counted, Load, LoadMeter};
-use super::turns::{Owner, Turn, Turns};
 use crate::base::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
 use crate::base::time::Time;
 use http_body_util::BodyExt;
@@ -30,14 +30,14 @@ const LEAVING_TIME: Duration = Duration::from_secs(2);
 /// Number of displaced connections that get [`LEAVING_TIME`], or a quarter of the limit if that is more. Further ones
 /// are closed at once.
 const LEAVING_MIN: usize = 64;
-/// How long a request without a timeout of its own waits for its turn.
-pub(crate) const TURN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a request without a timeout of its own waits for its permit.
+pub(crate) const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Connections {
     /// Locked only briefly.
     limit: Mutex<ConnectionLimit<Arc<Signal>>>,
     leaving: Semaphore,
-    watches: Turns,
+    watches: FairSemaphore,
     meter: Arc<LoadMeter>,
     started: Instant,
 }
@@ -73,7 +73,7 @@ impl Connections {
         Arc::new(Connections {
             limit: Mutex::new(ConnectionLimit::new(connections_max, STALLED_AFTER)),
             leaving: Semaphore::new((connections_max / 4).clamp(LEAVING_MIN, Semaphore::MAX_PERMITS)),
-            watches: Turns::new(watches_max),
+            watches: FairSemaphore::new(watches_max),
             meter,
             started: Instant::now(),
         })
@@ -168,40 +168,45 @@ impl AcceptedConnection {
         let Place { all, id, .. } = &*self.0;
         let begun = all.limit().request_begins(*id, all.now());
         all.displace(begun.map_err(|NoRoom| all.refuse())?);
-        Ok(RequestInProgress { connection: self.clone(), _turn: None })
+        Ok(RequestInProgress { connection: self.clone(), _permit: None })
     }
 
     /// Waits until the server can work on the current request.
     ///
     /// # Errors
     /// `patience` is over, or another client needs the place.
-    pub(crate) async fn turn(&self, turns: &Turns, owner: &Owner, patience: Duration) -> Result<Turn, NoRoom> {
+    pub(crate) async fn permit(
+        &self,
+        semaphore: &FairSemaphore,
+        owner: &Owner,
+        patience: Duration,
+    ) -> Result<Permit, NoRoom> {
         let Place { all, id, displaced, .. } = &*self.0;
-        let turn = match turns.try_take(owner) {
-            Some(turn) => turn,
+        let permit = match semaphore.try_take(owner) {
+            Some(permit) => permit,
             None => {
                 let _waiting = all.meter.count(Load::Waiting);
                 tokio::select! {
                     // The displacement comes first: work that begins now could be cut before its response.
                     biased;
                     () = displaced.wait() => return Err(all.refuse()),
-                    turn = turns.take(owner) => turn,
+                    permit = semaphore.take(owner) => permit,
                     () = tokio::time::sleep(patience) => return Err(all.refuse()),
                 }
             }
         };
         all.limit().awaits_server(*id);
-        Ok(turn)
+        Ok(permit)
     }
 
-    /// Begins a request that needs its turn for the whole transfer, as at a gateway.
+    /// Begins a request that needs its permit for the whole transfer, as at a gateway.
     ///
     /// # Errors
-    /// As [`AcceptedConnection::request`] and [`AcceptedConnection::turn`].
+    /// As [`AcceptedConnection::request`] and [`AcceptedConnection::permit`].
     #[cfg(all(feature = "ring", feature = "http"))]
-    pub(crate) async fn transfer(&self, turns: &Turns, owner: &Owner) -> Result<RequestInProgress, NoRoom> {
+    pub(crate) async fn transfer(&self, semaphore: &FairSemaphore, owner: &Owner) -> Result<RequestInProgress, NoRoom> {
         let mut request = self.request()?;
-        request._turn = Some(self.turn(turns, owner, TURN_TIMEOUT).await?);
+        request._permit = Some(self.permit(semaphore, owner, PERMIT_TIMEOUT).await?);
         // The wait for the permit was not the client's fault. From here on, a pause counts as a stall again.
         self.progress();
         Ok(request)
@@ -213,14 +218,14 @@ impl AcceptedConnection {
     /// Too many watches are open, in all or of this owner.
     pub(crate) fn watch(&self, owner: &Owner) -> Result<OpenWatch, NoRoom> {
         let all = &self.0.all;
-        let turn = all.watches.try_take(owner).ok_or_else(|| all.refuse())?;
-        Ok(OpenWatch { _turn: turn, _open: all.meter.count(Load::Watches) })
+        let permit = all.watches.try_take(owner).ok_or_else(|| all.refuse())?;
+        Ok(OpenWatch { _permit: permit, _open: all.meter.count(Load::Watches) })
     }
 }
 
 /// The place of a watch.
 pub(crate) struct OpenWatch {
-    _turn: Turn,
+    _permit: Permit,
     _open: Counted,
 }
 
@@ -241,7 +246,7 @@ impl Drop for Place {
 /// A request that is being received, processed or answered.
 pub(crate) struct RequestInProgress {
     connection: AcceptedConnection,
-    _turn: Option<Turn>,
+    _permit: Option<Permit>,
 }
 
 impl RequestInProgress {

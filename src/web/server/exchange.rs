@@ -3,25 +3,24 @@
 use super::connections::AcceptedConnection;
 use super::limits::HttpLimits;
 use super::listener::Client;
-use super::shared_socket::SharedSocket;
-use super::socket::Socket;
-use super::unread::UnreadBody;
-use super::write_timeout::WriteTimeout;
+use super::socket::{SharedSocket, Socket};
 use axum_core::body::Body;
 use axum_core::extract::Request;
 use axum_core::response::Response;
 use bytes::Bytes;
-use hyper::body::{Body as HttpBody, Frame, Incoming};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use hyper::http::{HeaderValue, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use socket2::SockRef;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::sleep;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::oneshot;
+use tokio::time::{Sleep, sleep};
 
 /// Longest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -210,4 +209,158 @@ async fn serve_stream<F: Future<Output = Response> + Send>(
         }
     };
     ended.map_err(io::Error::other)
+}
+
+/// The largest rest that is read to keep a connection, in bytes.
+const REST_BYTES_MAX: usize = 64 << 10;
+/// Maximum delay of a response while the rest of the request's body is read.
+const REST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Receives the part of a request's body that the front has not read, usually because it refused the request.
+///
+/// A connection cannot carry the next request before the body has passed. So the server reads a small rest itself, or
+/// else tells the client that the connection ends (RFC 9112, section 9.3).
+struct UnreadBody {
+    /// `None` if the request has no body.
+    rest: Option<oneshot::Receiver<Incoming>>,
+    /// The client may wait for `100 Continue`, and reading would make it send a body that nobody wants.
+    expects_continue: bool,
+}
+
+impl UnreadBody {
+    /// Returns the request for a front, and the receiver of its rest.
+    fn track(request: Request<Incoming>) -> (Request, Self) {
+        let expects_continue = request.headers().contains_key(header::EXPECT);
+        if request.body().is_end_stream() {
+            return (request.map(Body::new), UnreadBody { rest: None, expects_continue });
+        }
+        let (owner, rest) = oneshot::channel();
+        let unread = UnreadBody { rest: Some(rest), expects_continue };
+        (request.map(|body| Body::new(LentBody(Some((body, owner))))), unread)
+    }
+
+    /// Reads the rest, or marks `response` as the last one of its connection.
+    async fn settle(self, response: &mut Response) {
+        if !self.keeps_connection().await {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+    }
+
+    async fn keeps_connection(self) -> bool {
+        // hyper sends no `100 Continue` for an empty body. HTTP allows that, but botocore 1.40 then misreads the next
+        // response on the same connection, waits for its timeout, and sends that request again.
+        let Some(mut rest) = self.rest else { return !self.expects_continue };
+        let Ok(rest) = rest.try_recv() else { return true };
+        let is_worth_reading = !self.expects_continue && rest.size_hint().lower() <= REST_BYTES_MAX as u64;
+        let read = tokio::time::timeout(REST_TIMEOUT, Limited::new(rest, REST_BYTES_MAX).collect());
+        is_worth_reading && matches!(read.await, Ok(Ok(_)))
+    }
+}
+
+/// A body that goes back to its owner if it is dropped before its end. `None` after the end.
+struct LentBody(Option<(Incoming, oneshot::Sender<Incoming>)>);
+
+impl HttpBody for LentBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let Some((body, _)) = &mut self.0 else { return Poll::Ready(None) };
+        let frame = ready!(Pin::new(body).poll_frame(cx));
+        if !matches!(frame, Some(Ok(_))) {
+            self.0 = None;
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.as_ref().is_none_or(|(body, _)| body.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.as_ref().map_or(SizeHint::with_exact(0), |(body, _)| body.size_hint())
+    }
+}
+
+impl Drop for LentBody {
+    fn drop(&mut self) {
+        if let Some((body, owner)) = self.0.take().filter(|(body, _)| !body.is_end_stream()) {
+            let _ = owner.send(body); // the connection may have ended
+        }
+    }
+}
+
+/// A socket whose writes fail after nothing could be written for `write_timeout`. It reports each progress to its
+/// [`AcceptedConnection`]. The time for a request's head and body is limited elsewhere.
+struct WriteTimeout<S> {
+    stream: S,
+    connection: AcceptedConnection,
+    write_timeout: Duration,
+    stalled: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S> WriteTimeout<S> {
+    fn new(stream: S, connection: AcceptedConnection, write_timeout: Duration) -> Self {
+        WriteTimeout { stream, connection, write_timeout, stalled: None }
+    }
+
+    fn after_write<T>(&mut self, written: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if written.is_ready() {
+            self.connection.progress();
+        }
+        self.limit_stall(written, cx)
+    }
+
+    /// Fails if the stream has been pending for `write_timeout`.
+    fn limit_stall<T>(&mut self, polled: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if polled.is_ready() {
+            self.stalled = None;
+            return polled;
+        }
+        let timeout = self.write_timeout;
+        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(timeout)));
+        ready!(stalled.as_mut().poll(cx));
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        if read.is_ready() {
+            self.connection.progress();
+        }
+        read
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.after_write(written, cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bytes);
+        self.after_write(written, cx)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // TLS buffers the end of a response, so a flush and a shutdown can stall, too.
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        self.limit_stall(flushed, cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let closed = Pin::new(&mut self.stream).poll_shutdown(cx);
+        self.limit_stall(closed, cx)
+    }
 }

@@ -1,16 +1,19 @@
 //! The connection loop: accepts connections within their limit, and hands them to a front.
 
 use super::connections::{AcceptedConnection, Connections};
-use super::handshake;
 use super::limits::{HttpLimits, connections_by_default};
 use super::meter::LoadMeter;
-use super::pauses::{CHECK_INTERVAL, Pauses};
-use super::socket::Socket;
-use super::spread::Spread;
-use crate::web::tls::{Acceptor, ServerCertificate};
+use super::socket::{Socket, linger, send};
+use super::thread::Spread;
+use crate::base::time::Time;
+use crate::runtime::transport::TransportClock;
+use crate::web::tls::{Acceptor, FIRST_BYTE, ServerCertificate};
+use serde_json::json;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -66,7 +69,7 @@ pub(crate) trait Front: Send + Sync + 'static {
 
     /// Returns the reply to a client that begins with the bytes `_first` on a port that needs TLS.
     fn refusal_without_tls(&self, _first: &[u8]) -> String {
-        handshake::http_refusal()
+        http_refusal()
     }
 
     /// Serves all requests of one connection. The future is dropped soon after another connection needs the place.
@@ -148,9 +151,9 @@ async fn open(
 ) -> io::Result<()> {
     let stream = TcpStream::from_std(stream?)?;
     let Some(acceptor) = acceptor else { return front.serve(Box::new(stream), client).await };
-    let secure = handshake::secure(stream, &acceptor, |first| front.refusal_without_tls(first));
+    let securing = secure(stream, &acceptor, |first| front.refusal_without_tls(first));
     let socket = tokio::select! {
-        secured = tokio::time::timeout(handshake_timeout, secure) => secured??,
+        secured = tokio::time::timeout(handshake_timeout, securing) => secured??,
         _ = client.stopping.changed() => return Ok(()),
     };
     front.serve(socket, client).await
@@ -180,4 +183,74 @@ async fn drain(mut connections: JoinSet<()>) {
     if tokio::time::timeout(STOP_TIMEOUT, ended).await.is_err() {
         log::debug!(target: "nodewright::http", "connections that did not end in time are cut");
     }
+}
+
+/// A longer time between two calls of [`Pauses::count`] is a pause. This must stay below the minute that the lifetime of
+/// an idempotency key allows for a request in transit.
+const GAP_MAX: Duration = Duration::from_secs(30);
+/// A server without work calls [`Pauses::count`] this often.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Detects that the process has stalled for long, as in a paused container or on a suspended machine.
+///
+/// Requests wait in the sockets meanwhile, and their timeouts begin only when they are read. The retry of a write could
+/// thus be read after its idempotency key has expired, and be applied twice. So such a pause closes all connections.
+struct Pauses {
+    /// Unlike `Instant`, this clock counts the time in suspend.
+    clock: TransportClock,
+    /// The time of the last check, and the number of pauses until then.
+    seen: Mutex<(Time, u64)>,
+}
+
+impl Pauses {
+    fn new() -> Self {
+        Pauses { clock: TransportClock::start(), seen: Mutex::default() }
+    }
+
+    /// Returns the number of pauses so far.
+    fn count(&self) -> u64 {
+        let (mut seen, now) = (self.seen.lock().unwrap_or_else(PoisonError::into_inner), self.clock.now());
+        *seen = (now, seen.1 + u64::from(now.since(seen.0) > GAP_MAX));
+        seen.1
+    }
+
+    /// Runs `serve` while the number of pauses is `count`.
+    async fn until_next(&self, count: u64, serve: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+        let mut serve = std::pin::pin!(serve);
+        poll_fn(|cx| match self.count() == count {
+            true => serve.as_mut().poll(cx),
+            false => Poll::Ready(Err(io::Error::other("the server was paused"))),
+        })
+        .await
+    }
+}
+
+/// The part of a plain request that a front sees, in bytes.
+const PEEK_BYTES: usize = 1024;
+
+/// Makes the TLS handshake. A client without TLS gets the reply that `refusal` makes from its first bytes; its request
+/// never reaches a front. The caller limits the time.
+async fn secure(stream: TcpStream, acceptor: &Acceptor, refusal: impl FnOnce(&[u8]) -> String) -> io::Result<Socket> {
+    let mut first = vec![0; PEEK_BYTES];
+    let length = stream.peek(&mut first).await?;
+    if length == 0 || first[0] == FIRST_BYTE {
+        return Ok(Box::new(acceptor.accept(stream).await?));
+    }
+    let mut socket: Socket = Box::new(stream);
+    send(&mut socket, refusal(&first[..length]).as_bytes()).await?;
+    linger(&mut socket).await;
+    Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"))
+}
+
+/// Returns the response to plain HTTP. The body has the keys that the clients of all fronts read.
+pub(crate) fn http_refusal() -> String {
+    let body = json!({
+        "code": "tls",
+        "message": "this port needs TLS, and the request came without it",
+        "state": "not_done",
+        "hint": "write https:// before the address",
+    });
+    let body = format!("{body}\n");
+    let headers = format!("content-type: application/json\r\ncontent-length: {}\r\nconnection: close", body.len());
+    format!("HTTP/1.1 400 Bad Request\r\n{headers}\r\n\r\n{body}")
 }

@@ -2,13 +2,11 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `thread` `spread` | the thread of one port; further threads for many connections |
-//! | `listener` | the connection loop, which hands each connection to a [`Front`](listener::Front) |
-//! | `pauses` | ends all connections after a long pause of the process |
-//! | `handshake` | TLS on a new connection; the reply to a client without TLS |
-//! | `exchange` `unread` | HTTP/1.1 on one connection; keeps the connection usable after a refused request |
-//! | `socket` `shared_socket` `write_timeout` | a client's connection; notices its close; closes it if the client stops reading |
-//! | `connections` `turns` `meter` | the rule for load; fair queues; counts for the metrics |
+//! | `thread` | the threads of one port |
+//! | `listener` | accepts connections, makes the TLS handshake, and hands them to a [`Front`](listener::Front) |
+//! | `exchange` | HTTP/1.1 on one connection: timeouts, unread bodies, and clients that have gone |
+//! | `socket` `cutoff` | a client's socket, and how its close is noticed; closing it from another task |
+//! | `connections` `fair_semaphore` `meter` | admission control under load; fair shares of the work; counters |
 //! | `limits` `rate` `budget` | the settings; limits for the rate of requests and for memory |
 //! | `auth` `keys` `origins` | tokens, access keys, and the checks against foreign web pages |
 //! | `probes` | liveness and readiness, without a token |
@@ -23,21 +21,15 @@ pub(crate) mod connections;
 #[cfg(feature = "http")]
 pub(crate) mod cutoff;
 pub(crate) mod exchange;
-pub(crate) mod handshake;
+pub(crate) mod fair_semaphore;
 pub(crate) mod keys;
 pub(crate) mod limits;
 pub(crate) mod listener;
 pub(crate) mod meaning;
 pub(crate) mod meter;
 pub(crate) mod origins;
-mod pauses;
 pub(crate) mod probes;
 #[cfg(feature = "http")]
 pub(crate) mod rate;
-pub(crate) mod shared_socket;
 pub(crate) mod socket;
-mod spread;
 pub(crate) mod thread;
-pub(crate) mod turns;
-mod unread;
-mod write_timeout;

@@ -5,7 +5,7 @@ use super::body::{self, Budgets};
 use super::feed::Feeds;
 use super::problem::Problem;
 use super::request::Caller;
-use super::state::{AppState, HttpOptions, WorkTurns};
+use super::state::{AppState, HttpOptions, WorkPermits};
 use super::{openapi, routes, watch_token};
 use crate::web::server::auth::{self, AccessError};
 use crate::web::server::exchange::ExchangeRules;
@@ -51,7 +51,7 @@ impl HttpServer {
                 feeds: Feeds::new(store.clone()),
                 store,
                 description: openapi::description(options.token.is_some()).to_string(),
-                turns: WorkTurns::default(),
+                permits: WorkPermits::default(),
                 budgets: Budgets::new(limits.transit_bytes),
                 options,
                 stopping: stopping.clone(),

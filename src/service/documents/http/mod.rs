@@ -25,7 +25,7 @@
 //! Two exceptions serve web pages: allowed origins, and watch tokens.
 //!
 //! Each connection stays on one of a few threads, which run tokio's current-thread runtime. Like a user's thread, each
-//! may block until a component's mailbox has room. The mailbox's capacity is larger than the number of turns.
+//! may block until a component's mailbox has room. The mailbox's capacity is larger than the number of permits.
 
 mod backend;
 mod batch;

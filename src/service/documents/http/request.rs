@@ -8,8 +8,8 @@ use crate::service::documents::query::text::{count_values, elements, is_object, 
 use crate::service::documents::query::{DEPTH_MAX, Patch};
 use crate::service::documents::{STEPS_MAX, StoreError};
 use crate::web::server::connections::AcceptedConnection;
+use crate::web::server::fair_semaphore::Owner;
 use crate::web::server::meaning::KEY_HEADERS;
-use crate::web::server::turns::Owner;
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;

@@ -9,10 +9,10 @@ use crate::base::access_key::Right;
 use crate::service::documents::DocumentError;
 use crate::service::documents::query::may_have_patterns;
 use crate::web::server::exchange::AfterClose;
+use crate::web::server::fair_semaphore::Owner;
 use crate::web::server::listener::Client;
 use crate::web::server::meaning;
 use crate::web::server::meter::Load;
-use crate::web::server::turns::Owner;
 use axum::extract::{Query, Request};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -260,15 +260,15 @@ async fn check_and_handle(
     if route.changes() {
         meaning::check_headers(&parts.method, &request.headers)?;
     }
-    let turns = match route.kind {
-        RouteKind::Writes => &app.turns.writes,
-        RouteKind::Reads => &app.turns.reads,
-        RouteKind::Other => &app.turns.others,
+    let permits = match route.kind {
+        RouteKind::Writes => &app.permits.writes,
+        RouteKind::Reads => &app.permits.reads,
+        RouteKind::Other => &app.permits.others,
     };
     // Wait at most half of the time for a slot. A write that began just before its deadline would end with an unknown
     // outcome.
     let (queued, time_limit) = (Instant::now(), time_limit / 2);
-    let _turn = client.connection.turn(turns, &request.owner, time_limit).await?;
+    let _permit = client.connection.permit(permits, &request.owner, time_limit).await?;
     request.waited = queued.elapsed().min(time_limit);
     let key = request.caller.key().cloned().zip(app.options.keys.as_ref());
     let work = worker::run(handle(app.clone(), route, request));

@@ -18,12 +18,12 @@ use crate::service::documents::{
 use crate::web::pages::Site;
 use crate::web::server::auth::{AccessError, BearerToken};
 use crate::web::server::budget::SendBudget;
+use crate::web::server::fair_semaphore::FairSemaphore;
 use crate::web::server::keys::KeyChecker;
 use crate::web::server::limits::HttpLimits;
 use crate::web::server::meter::LoadMeter;
 use crate::web::server::origins::AllowedOrigins;
 use crate::web::server::probes::Probes;
-use crate::web::server::turns::Turns;
 use crate::web::tls::ServerCertificate;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
@@ -66,20 +66,20 @@ impl HttpOptions {
 
 /// The slots for concurrent work in the store. Each kind of request has its own, so slow queries delay neither writes
 /// nor the status.
-pub(super) struct WorkTurns {
-    pub(super) writes: Turns,
-    pub(super) reads: Turns,
-    pub(super) others: Turns,
+pub(super) struct WorkPermits {
+    pub(super) writes: FairSemaphore,
+    pub(super) reads: FairSemaphore,
+    pub(super) others: FairSemaphore,
     /// For the queries of watches that read their state, or are behind their feed.
-    pub(super) catching_up: Turns,
+    pub(super) catching_up: FairSemaphore,
 }
 
-impl Default for WorkTurns {
+impl Default for WorkPermits {
     /// The sum is below the 1,024 calls that the store's mailbox takes without blocking. 384 writes fill one round of
     /// the log, and more would only wait there.
     fn default() -> Self {
-        let [writes, reads, others, catching_up] = [384, 256, 128, 32].map(Turns::new);
-        WorkTurns { writes, reads, others, catching_up }
+        let [writes, reads, others, catching_up] = [384, 256, 128, 32].map(FairSemaphore::new);
+        WorkPermits { writes, reads, others, catching_up }
     }
 }
 
@@ -89,7 +89,7 @@ pub(super) struct AppState {
     pub(super) options: HttpOptions,
     /// The OpenAPI document, as JSON.
     pub(super) description: String,
-    pub(super) turns: WorkTurns,
+    pub(super) permits: WorkPermits,
     pub(super) feeds: Feeds,
     pub(super) budgets: Budgets,
     /// Changes when the server stops: streams end then.

@@ -33,7 +33,7 @@ use crate::web::server::auth::AccessError;
 use crate::web::server::budget::{Reservation, SendBudget};
 use crate::web::server::connections::keep_until_sent;
 use crate::web::server::exchange::{EVENT_STREAM, UNBUFFERED};
-use crate::web::server::turns::Owner;
+use crate::web::server::fair_semaphore::Owner;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -273,7 +273,7 @@ impl WatchStream {
     ) -> Result<(u64, QueryAnswer, AnswerMemory), WatchEnd> {
         let (app, owner, mut reservation) = (self.app.clone(), self.owner.clone(), Reservation::default());
         loop {
-            let turn = self.keep_alive(app.turns.catching_up.take(&owner)).await?;
+            let permit = self.keep_alive(app.permits.catching_up.take(&owner)).await?;
             let result = app.store.ask(query.clone(), level, QUERY_TIMEOUT).await.map_err(Problem::from)?;
             let result = result.ok_or_else(unexpected_answer)?;
             let bytes = worker::answer_bytes(&result.value);
@@ -282,7 +282,7 @@ impl WatchStream {
                 return Ok((result.applied, result.value, AnswerMemory { bytes, reservation }));
             }
             // A watch must not hold documents while it waits for memory, so drop the answer and run the query again.
-            drop((result, turn));
+            drop((result, permit));
             reservation = self.keep_alive(app.budgets.events.reserve(bytes)).await?;
         }
     }

@@ -14,8 +14,7 @@ use crate::service::ring::text::{
 };
 use crate::web::server::connections::AcceptedConnection;
 use crate::web::server::listener::Client;
-use crate::web::server::shared_socket::SharedSocket;
-use crate::web::server::socket::{Socket, linger, send};
+use crate::web::server::socket::{SharedSocket, Socket, linger, send};
 use crate::web::tls;
 use bytes::{Bytes, BytesMut};
 use socket2::SockRef;

@@ -5,13 +5,13 @@ use super::options::{GatewayOptions, TRANSFERS_MAX};
 use super::proxy::first_line;
 use super::state::GatewayState;
 use super::{proxy, web};
-use crate::web::server::handshake::http_refusal;
+use crate::web::server::fair_semaphore::FairSemaphore;
+use crate::web::server::listener::http_refusal;
 use crate::web::server::listener::{self, Client, Front};
 use crate::web::server::origins::AllowedOrigins;
 use crate::web::server::rate::RateLimit;
 use crate::web::server::socket::{Socket, linger, send};
 use crate::web::server::thread::ServerThread;
-use crate::web::server::turns::Turns;
 use bytes::BytesMut;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -41,7 +41,7 @@ impl Gateway {
                 token,
                 origins: AllowedOrigins::new(origins),
                 rates: Arc::new(RateLimit::new(limits.requests_per_second)),
-                transfers: Arc::new(Turns::new(TRANSFERS_MAX)),
+                transfers: Arc::new(FairSemaphore::new(TRANSFERS_MAX)),
                 limits,
                 is_tls,
                 meter,

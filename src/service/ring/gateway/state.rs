@@ -6,11 +6,11 @@ use crate::base::connection_limit::NoRoom;
 use crate::service::ring::text::ClientError;
 use crate::web::server::connections::{AcceptedConnection, RequestInProgress};
 use crate::web::server::cutoff::Cutoff;
+use crate::web::server::fair_semaphore::{FairSemaphore, Owner};
 use crate::web::server::listener::Client;
 use crate::web::server::meter::Load;
 use crate::web::server::origins::AllowedOrigins;
 use crate::web::server::rate::RateLimit;
-use crate::web::server::turns::{Owner, Turns};
 use crate::web::{BearerToken, LoadMeter};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) struct GatewayState {
     pub(super) is_tls: bool,
     /// Counts new connections and HTTP requests.
     pub(super) rates: Arc<RateLimit>,
-    pub(super) transfers: Arc<Turns>,
+    pub(super) transfers: Arc<FairSemaphore>,
     pub(super) meter: Arc<LoadMeter>,
 }
 

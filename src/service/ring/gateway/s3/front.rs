@@ -17,11 +17,11 @@ use crate::service::ring::netmap::NodeStatus;
 use crate::web::server::auth::AccessError;
 use crate::web::server::cutoff::Cutoff;
 use crate::web::server::exchange::{self, AfterClose, ExchangeRules};
+use crate::web::server::fair_semaphore::{FairSemaphore, Owner};
 use crate::web::server::listener::{self, Client, Front};
 use crate::web::server::probes::Probe;
 use crate::web::server::socket::Socket;
 use crate::web::server::thread::ServerThread;
-use crate::web::server::turns::{Owner, Turns};
 use crate::web::{BearerToken, LoadMeter};
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
@@ -46,7 +46,7 @@ struct FrontState {
     keys: SigningKeys,
     limits: GatewayLimits,
     own_names: Vec<HostName>,
-    transfers: Turns,
+    transfers: FairSemaphore,
     /// Opens only `/metrics`.
     token: Option<BearerToken>,
     meter: Arc<LoadMeter>,
@@ -69,7 +69,7 @@ impl S3Front {
             nodes: nodes.clone(),
             limits,
             own_names,
-            transfers: Turns::new(TRANSFERS_MAX),
+            transfers: FairSemaphore::new(TRANSFERS_MAX),
             token,
             meter: rules.meter.clone(),
         });

@@ -27,10 +27,10 @@ impl Owner {
 }
 
 /// The semaphore.
-pub(crate) struct Turns(Arc<Mutex<Table>>);
+pub(crate) struct FairSemaphore(Arc<Mutex<Table>>);
 
 /// A permit, or a position in the queue for one. Dropping it gives up either.
-pub(crate) struct Turn {
+pub(crate) struct Permit {
     table: Arc<Mutex<Table>>,
     owner: Owner,
     ticket: u64,
@@ -86,50 +86,50 @@ impl Table {
             self.change(&owner, |share| {
                 if let Some((_, waiter)) = share.waiting.pop_first() {
                     share.held += 1;
-                    let _ = waiter.send(()); // if it has just given up, its `Turn` releases the permit
+                    let _ = waiter.send(()); // if it has just given up, its `Permit` releases the permit
                 }
             });
         }
     }
 }
 
-impl Turns {
+impl FairSemaphore {
     pub(crate) fn new(places: usize) -> Self {
-        Turns(Arc::new(Mutex::new(Table { free: places, ..Table::default() })))
+        FairSemaphore(Arc::new(Mutex::new(Table { free: places, ..Table::default() })))
     }
 
     /// Takes a permit, if `owner` need not wait for one.
-    pub(crate) fn try_take(&self, owner: &Owner) -> Option<Turn> {
+    pub(crate) fn try_take(&self, owner: &Owner) -> Option<Permit> {
         let mut table = lock(&self.0);
         // This overtakes nobody with fewer permits: such a waiter would have got a free one.
         if !table.has_room_beside(table.shares.get(owner).map_or(0, |share| share.held)) {
             return None;
         }
         table.change(owner, |share| share.held += 1);
-        Some(self.new_turn(&mut table, owner))
+        Some(self.new_permit(&mut table, owner))
     }
 
     /// Waits for a permit.
-    pub(crate) async fn take(&self, owner: &Owner) -> Turn {
+    pub(crate) async fn take(&self, owner: &Owner) -> Permit {
         let (waiter, granted) = oneshot::channel();
-        let turn = {
+        let permit = {
             let mut table = lock(&self.0);
-            let turn = self.new_turn(&mut table, owner);
-            table.change(owner, |share| share.waiting.insert(turn.ticket, waiter));
+            let permit = self.new_permit(&mut table, owner);
+            table.change(owner, |share| share.waiting.insert(permit.ticket, waiter));
             table.grant();
-            turn
+            permit
         };
-        let _ = granted.await; // only the drop of `turn` removes the sender without a grant
-        turn
+        let _ = granted.await; // only the drop of `permit` removes the sender without a grant
+        permit
     }
 
-    fn new_turn(&self, table: &mut Table, owner: &Owner) -> Turn {
+    fn new_permit(&self, table: &mut Table, owner: &Owner) -> Permit {
         table.last_ticket += 1;
-        Turn { table: self.0.clone(), owner: owner.clone(), ticket: table.last_ticket }
+        Permit { table: self.0.clone(), owner: owner.clone(), ticket: table.last_ticket }
     }
 }
 
-impl Drop for Turn {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut table = lock(&self.table);
         table.change(&self.owner, |share| share.held -= usize::from(share.waiting.remove(&self.ticket).is_none()));
@@ -151,30 +151,30 @@ mod tests {
         ["a", "b", "c"].map(|name| Owner::Key(name.into()))
     }
 
-    fn take_all(turns: &Turns, owner: &Owner) -> Vec<Turn> {
-        std::iter::from_fn(|| turns.try_take(owner)).collect()
+    fn take_all(semaphore: &FairSemaphore, owner: &Owner) -> Vec<Permit> {
+        std::iter::from_fn(|| semaphore.try_take(owner)).collect()
     }
 
-    fn granted(waiter: &mut Pin<Box<impl Future<Output = Turn>>>) -> Option<Turn> {
+    fn granted(waiter: &mut Pin<Box<impl Future<Output = Permit>>>) -> Option<Permit> {
         match waiter.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(turn) => Some(turn),
+            Poll::Ready(permit) => Some(permit),
             Poll::Pending => None,
         }
     }
 
     #[test]
     fn each_client_leaves_a_quarter_of_what_it_finds() {
-        let turns = Turns::new(64);
-        assert_eq!(owners().map(|owner| take_all(&turns, &owner)).map(|held| held.len()), [48, 12, 3]);
-        let table = lock(&turns.0);
+        let semaphore = FairSemaphore::new(64);
+        assert_eq!(owners().map(|owner| take_all(&semaphore, &owner)).map(|held| held.len()), [48, 12, 3]);
+        let table = lock(&semaphore.0);
         assert!(table.free == 64 && table.shares.is_empty());
     }
 
     #[test]
     fn a_free_place_goes_to_the_client_with_the_fewest_and_never_to_one_that_has_given_up() {
-        let (turns, [a, b, c]) = (Turns::new(2), owners());
-        let mut held = take_all(&turns, &a);
-        let mut waiters = [&a, &a, &c, &b].map(|owner| Box::pin(turns.take(owner)));
+        let (semaphore, [a, b, c]) = (FairSemaphore::new(2), owners());
+        let mut held = take_all(&semaphore, &a);
+        let mut waiters = [&a, &a, &c, &b].map(|owner| Box::pin(semaphore.take(owner)));
         assert!(held.len() == 2 && waiters.iter_mut().all(|waiter| granted(waiter).is_none()));
         let [mut first_of_a, mut second_of_a, of_c, mut of_b] = waiters;
         drop((of_c, held.pop()));
@@ -184,7 +184,7 @@ mod tests {
         // This one has its place, and gives up before it learns of it.
         drop(first_of_a);
         drop((granted(&mut second_of_a).expect("it is next"), held));
-        let table = lock(&turns.0);
+        let table = lock(&semaphore.0);
         assert!(table.free == 2 && table.shares.is_empty() && table.queue.is_empty());
     }
 }
