@@ -342,7 +342,7 @@ check_package_tests() {
     ln -s "$PWD/tests" "$PACKAGE/tests" # the stored data of the unit tests
     matching env --chdir "$PACKAGE" cargo test --locked --target-dir "$TARGET" --lib \
         --features lab,serde_json/raw_value,serde_json/preserve_order,serde_json/arbitrary_precision \
-        -- service::documents http::
+        -- service::documents web::
 }
 
 # `tests` opens the folders of all releases, and compares their bytes.

@@ -2,7 +2,7 @@
 //! A check that cannot fail is a defect.
 //!
 //! The bugs of the transport's gate are in builds for tests alone, and stand
-//! beside their tests in `src/transport/planted`.
+//! beside their tests in `src/runtime/transport/planted`.
 //!
 //! One table: `cargo test --profile worlds --test lab mutants -- --nocapture` shows it.
 
