@@ -127,6 +127,7 @@ mod sim_randomness;
 mod sim_scenarios;
 mod sim_wal;
 mod skipped;
+mod source_map;
 #[cfg(all(feature = "cli", feature = "stego_service"))]
 mod stego_service;
 #[cfg(all(feature = "cli", feature = "cloud", feature = "tls"))]
