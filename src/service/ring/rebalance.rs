@@ -1,11 +1,23 @@
 //! The status of a rebalance, as stored in the catalog. A rebalance evens out the bytes that the nodes hold. The
 //! [`member`](super::member) on the log's leader moves the chunks.
 
-use super::text::RebalanceRate;
 use serde::{Deserialize, Serialize};
 
 /// The default rate, in bytes per second.
 pub(super) const DEFAULT_RATE: u64 = 32 << 20;
+
+/// The argument of `NODE REBALANCE`: how fast files are moved to the current ring.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RebalanceRate {
+    /// The default rate: 32 MiB per second.
+    Usual,
+    /// This rate, in bytes per second.
+    Bytes(u64),
+    /// Stops a running rebalance.
+    Stop,
+    /// Only reports the progress.
+    Status,
+}
 
 /// The state of a rebalance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -96,4 +96,6 @@ mod tests;
 pub use errors::ClientError;
 pub use expected_version::ExpectedVersion;
 pub use parser::{HEADER_BYTES_MAX, ParsedInput, RequestParser, parse};
-pub use request::{AfterError, ChunkName, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX};
+pub use request::{AfterError, ChunkName, InvalidRequest, ListRequest, RingRequest, SIZE_MAX};
+
+pub use super::rebalance::RebalanceRate;

@@ -3,10 +3,11 @@
 use super::super::name::{FileName, NameError, parse_part_file, percent_decode};
 use super::expected_version::ExpectedVersion;
 use super::json::{JsonRequest, LABELS_BYTES_MAX, LabelledPush, fit};
-use super::request::{AfterError, ChunkName, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX};
+use super::request::{AfterError, ChunkName, InvalidRequest, ListRequest, RingRequest, SIZE_MAX};
 use crate::base::access_key::SignatureVersion;
 use crate::base::error::texts::INVALID_JSON;
 use crate::service::ring::catalog::Labels;
+use crate::service::ring::rebalance::RebalanceRate;
 use bytes::{Buf, Bytes};
 
 /// Maximum length of a line including its line ending, in bytes.

@@ -1,6 +1,7 @@
 //! Requests as values, and as the lines that clients write.
 
 use super::super::name::{FileName, percent_encode};
+use super::super::rebalance::RebalanceRate;
 use super::expected_version::ExpectedVersion;
 use super::json::{JsonRequest, LabelledPush, to_json};
 use crate::base::access_key::SignatureVersion;
@@ -31,19 +32,6 @@ pub struct ListRequest {
     pub limit: u32,
     /// Whether all names with a further `/` after the prefix give one row for their folder.
     pub by_folder: bool,
-}
-
-/// The argument of `NODE REBALANCE`: how fast files are moved to the current ring.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum RebalanceRate {
-    /// The default rate: 32 MiB per second.
-    Usual,
-    /// This rate, in bytes per second.
-    Bytes(u64),
-    /// Stops a running rebalance.
-    Stop,
-    /// Only reports the progress.
-    Status,
 }
 
 /// A request of the text protocol. [The table](super) describes each request and its reply.
