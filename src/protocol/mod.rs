@@ -1,4 +1,18 @@
-//! Protocols: pure components that the drivers run.
+//! The toolbox: distributed algorithms as pure components, which the drivers run.
+//!
+//! | module | provides |
+//! |---|---|
+//! | `link` | reliable, ordered streams between two nodes, across broken connections |
+//! | `failure_detector` `membership` | which peers are suspected; which are excluded by a majority |
+//! | `delivery` `ordering` | best-effort, reliable and uniform broadcast; FIFO and causal order |
+//! | `clock` | Lamport and vector clocks |
+//! | `request` | requests to one node, and their replies |
+//! | `election` `leader_balancer` | a leader with epochs; moving the log's leader by load |
+//! | `replicated_log` | Raft: total order, durability, and the state machines of the services |
+//! | `replicated_map` `own_machines` | two state machines on the log: keys and leases; the host of users' machines |
+//! | `access_keys` `client_access` | the replicated access keys; which clients a node admits |
+//! | `overview` | the health of the cluster, for the dashboard and the metrics |
+//! | `traced_events` | the protocols' events in traces |
 
 #[cfg(feature = "replicated_log")]
 #[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "each service and the command use a part"))]

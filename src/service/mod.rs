@@ -1,8 +1,11 @@
-//! The services. Each has one folder with its pure core, its builder call and handles (`api`), and its servers and clients.
+//! The services, one folder each.
 //!
-//! A service stands above the node, and joins it as a `Part` (see `node/part.rs`). It imports another service only if it
-//! is built on that service: `sharing` on `ring` and `stego`, and `cloud` on all. What several services need belongs in
-//! a lower layer.
+//! A service stands above the node, and joins it in one of two ways. `actor` and `topic` use only the public API, and have
+//! their builder calls in `extensions`: do the same in a new service. The others need settings in files or ports of their
+//! own, so their module `api` implements the private trait `Part` (`node/part.rs`).
+//!
+//! A service imports another one only if it is built on it: `sharing` on `ring` and `stego`, and `cloud` on all. What
+//! several services need belongs in a lower layer.
 //!
 //! Only this file, `config` (configuration files) and `extensions` (the node's methods for actors and topics) know
 //! which services exist.

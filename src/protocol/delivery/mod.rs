@@ -15,14 +15,14 @@
 //! not to gamma:
 //!
 //! ```text
-//! alpha --Data 7--> beta                    alpha crashes
+//! alpha --Data 7--> beta                    alpha and beta are a majority, so beta delivers 7; alpha crashes
 //!                   beta --Ack 7--> gamma   gamma learns that 7 exists
-//!                   beta <--Pull--- gamma   after `pull_after` without progress
-//!                   beta --Relay--> gamma
-//!                   beta <--Ack 7-- gamma   two of three store 7, so both deliver it
+//!                   beta <--Pull--- gamma   once gamma has stopped waiting for the copy from alpha
+//!                   beta --Relay--> gamma   beta and gamma are a majority, so gamma delivers 7
+//!                   beta <--Ack 7-- gamma   7 is stable once alpha has restarted or is excluded
 //! ```
 //!
-//! 1. **No node delivers a batch before a majority stores it** (`release_by_guarantee` in `broadcast/deliver.rs`, which
+//! 1. **No node delivers a batch before a majority stores it** (`offer_deliverable` in `broadcast/deliver.rs`, which
 //!    counts with `stored_by_majority` in `voters.rs`). So at least one correct voter has each delivered batch. A batch
 //!    that no surviving voter stores was delivered nowhere, and may be lost.
 //! 2. **A voter keeps a batch until all live voters store it** (`release` in `broadcast/deliver.rs`). So that copy is
@@ -31,8 +31,9 @@
 //!    `broadcast/deliver.rs`). So each voter learns which batches it lacks, and who stores them (`ack_arrived` in
 //!    `broadcast/receive.rs`).
 //! 4. **A voter pulls a missing batch from any voter that has acknowledged it** (`repair` in `broadcast/repair.rs`). It
-//!    then acknowledges the batch too, so the correct voters form a majority of their own. None of these steps needs
-//!    the sender or a failure detector.
+//!    then acknowledges the batch too, so the correct voters form a majority of their own. While the sender seems to be
+//!    up, the voter first waits a limited time for its copy (`awaits_link`). So a failure detector speeds these steps
+//!    up, but they need neither a detector nor the sender.
 //! 5. **The voters agree on the sender's last batch** once it has restarted or is excluded, and then delete its state
 //!    (`broadcast/ended_origins.rs`).
 //!
@@ -48,6 +49,7 @@
 //! | term | meaning |
 //! |---|---|
 //! | origin | the incarnation (one run of a node) that has broadcast a batch |
+//! | live | not known to have ended, even if crashed or suspected. A voter that has never connected is live only for `absent_after`; later it gets a `Gap` for the released batches |
 //! | stable | stored by all live voters, so that no voter will ask for the batch again |
 //! | release | to delete a batch that is stable and delivered |
 //! | ended | an incarnation that has restarted, left or been excluded |

@@ -78,7 +78,8 @@ pub(super) struct OriginLog {
     pub(super) pull: Option<BatchPull>,
     /// The value of `have` in the last repair round.
     pub(super) seen_have: u64,
-    pub(super) over: Option<OriginEnd>,
+    /// Set once the origin is known to have ended.
+    pub(super) ended: Option<OriginEnd>,
     /// Whether the origin has changed since the last flush.
     pub(super) dirty: bool,
 }
@@ -111,7 +112,7 @@ impl OriginLog {
             bytes: 0,
             pull: None,
             seen_have: 0,
-            over: None,
+            ended: None,
             dirty: false,
         }
     }
@@ -227,7 +228,7 @@ impl OriginLog {
 
     pub(super) fn holding(&self, vouches: Vouches) -> StoredRange {
         let have = self.vouched(vouches);
-        StoredRange { origin: self.incarnation, base: self.released, have, over: self.over.is_some() }
+        StoredRange { origin: self.incarnation, base: self.released, have, over: self.ended.is_some() }
     }
 
     pub(super) fn acked_by(&self, slot: usize) -> u64 {

@@ -39,7 +39,7 @@ pub(super) struct VoterState {
     /// Whether any incarnation of the node has announced its entry to this node, or has ended.
     pub(super) met: bool,
     /// The voter set that the node's current incarnation has last announced.
-    pub(super) under: VoterSetRef,
+    pub(super) announced_set: VoterSetRef,
     /// The current incarnation; `None` between its end and the next start.
     pub(super) incarnation: Option<Incarnation>,
     /// Whether that incarnation is connected, rather than only announced by other nodes.
@@ -48,11 +48,11 @@ pub(super) struct VoterState {
     pub(super) first_linked: Option<IncarnationNumber>,
     pub(super) suspected: bool,
     /// Whether the node has restarted and its new incarnation is about to connect. Stability waits until then.
-    pub(super) succeeded: bool,
+    pub(super) awaits_successor: bool,
     /// The node's highest ended incarnation.
-    pub(super) over: Option<IncarnationNumber>,
+    pub(super) last_ended: Option<IncarnationNumber>,
     /// The last state that the current incarnation has sent.
-    pub(super) report: Option<VoterReport>,
+    pub(super) last_state: Option<LastState>,
     /// Counts acknowledgements, to detect a stalled voter. Models ignore the counter,
     /// because they never store enough bytes to start that check.
     pub(super) progress: NotCompared<u64>,
@@ -65,7 +65,7 @@ pub(super) struct VoterState {
 impl VoterState {
     /// Returns whether stability waits for this node.
     pub(super) fn is_awaited(&self) -> bool {
-        self.listed && self.incarnation.is_some() && (!self.learns || self.under.seat.is_some())
+        self.listed && self.incarnation.is_some() && (!self.learns || self.announced_set.seat.is_some())
     }
 }
 
@@ -80,7 +80,7 @@ pub(super) struct FormerEntry {
 
 /// The last `State` message of a voter.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct VoterReport {
+pub(super) struct LastState {
     /// The version of the voter set that the sender used.
     pub(super) list: u64,
     /// Version of the last voter set under which the sender joined; 0 for a new incarnation.
@@ -94,7 +94,7 @@ pub(super) struct VoterReport {
     pub(super) deferred: Vec<StoredRange>,
 }
 
-impl VoterReport {
+impl LastState {
     /// Returns whether the sender acknowledges nothing more under the sets before `version`.
     pub(super) fn has_switched(&self, version: u64) -> bool {
         self.list >= version || self.has_left
@@ -102,7 +102,7 @@ impl VoterReport {
 }
 
 /// Keeps the non-empty ranges that their holder has promised to store. `joined` is the holder's
-/// [`VoterReport::joined`]: a voter that has not joined promises nothing.
+/// [`LastState::joined`]: a voter that has not joined promises nothing.
 pub(super) fn promised(mut ranges: Vec<StoredRange>, joined: u64) -> Vec<StoredRange> {
     ranges.retain(|range| joined > 0 && range.have > range.base);
     ranges
@@ -136,7 +136,8 @@ impl VoterTable {
     pub(super) fn index_of(&self, incarnation: Incarnation) -> Option<usize> {
         let speaks = |voter: &VoterState| {
             let seat = voter.leaving.map(|entry| entry.since).or(voter.since);
-            (voter.listed || voter.leaving.is_some()) && (voter.under.seat.is_none() || voter.under.seat == seat)
+            (voter.listed || voter.leaving.is_some())
+                && (voter.announced_set.seat.is_none() || voter.announced_set.seat == seat)
         };
         self.slots.iter().position(|voter| voter.incarnation == Some(incarnation) && speaks(voter))
     }
@@ -158,14 +159,14 @@ impl VoterTable {
                 since: None,
                 seen: false,
                 met: false,
-                under: VoterSetRef { list: CONFIGURED, seat: None },
+                announced_set: VoterSetRef { list: CONFIGURED, seat: None },
                 incarnation: None,
                 linked: false,
                 first_linked: None,
                 suspected: false,
-                succeeded: false,
-                over: None,
-                report: None,
+                awaits_successor: false,
+                last_ended: None,
+                last_state: None,
                 progress: NotCompared(0),
                 progress_seen: NotCompared(0),
                 accused: false,
@@ -216,10 +217,10 @@ impl VoterTable {
     }
 
     /// Returns whether `incarnation` is known to have ended.
-    pub(super) fn over(&self, incarnation: Incarnation) -> bool {
+    pub(super) fn has_ended(&self, incarnation: Incarnation) -> bool {
         self.index_of_node(incarnation.node).is_some_and(|slot| {
             let voter = &self.slots[slot];
-            voter.over.is_some_and(|over| incarnation.number <= over)
+            voter.last_ended.is_some_and(|last| incarnation.number <= last)
                 || voter.incarnation.is_some_and(|current| incarnation.number < current.number)
         })
     }
@@ -241,7 +242,7 @@ impl VoterTable {
     /// Returns whether the voter has switched to a newer set than this node.
     /// Its acknowledgements then do not count for a majority of the current set.
     pub(super) fn is_ahead(&self, slot: usize) -> bool {
-        self.slots[slot].under.list > self.version
+        self.slots[slot].announced_set.list > self.version
     }
 
     /// Returns whether the voter entry of `incarnation` was removed. A removal is permanent.
@@ -250,21 +251,21 @@ impl VoterTable {
             let voter = &self.slots[slot];
             let lost = |seat: u64| seat <= self.version && !(voter.listed && voter.since == Some(seat));
             voter.removed >= Some(incarnation.number)
-                || voter.incarnation == Some(incarnation) && voter.under.seat.is_some_and(lost)
+                || voter.incarnation == Some(incarnation) && voter.announced_set.seat.is_some_and(lost)
         })
     }
 
     /// Returns the voters that a question would reach now.
     pub(super) fn asked_voters(&self) -> AskedVoters {
         // A voter that has not sent its state may have had no set yet, and drops questions then.
-        let list = |voter: &VoterState| voter.report.as_ref().map_or(0, |_| voter.under.list);
+        let list = |voter: &VoterState| voter.last_state.as_ref().map_or(0, |_| voter.announced_set.list);
         (self.version, self.linked().map(|(slot, voter)| (voter, list(&self.slots[slot]))).collect())
     }
 
     /// Returns whether each voter has sent its state for `round`, under the current voter set.
     pub(super) fn have_all_answered(&self, round: u32) -> bool {
-        let is_fresh = |report: &VoterReport| report.round >= round && report.list == self.version;
-        !self.awaits_absent() && self.awaited().all(|(_, voter)| voter.report.as_ref().is_some_and(is_fresh))
+        let is_fresh = |report: &LastState| report.round >= round && report.list == self.version;
+        !self.awaits_absent() && self.awaited().all(|(_, voter)| voter.last_state.as_ref().is_some_and(is_fresh))
     }
 
     /// Returns whether this node knows a running incarnation of each voter and each learner.
@@ -307,7 +308,7 @@ pub(super) fn stored_by_majority(
     }
     scratch.clear();
     let counted =
-        voters.counted().filter(|(_, voter)| voter.under.list <= voters.version || planted!(voters.counts_all));
+        voters.counted().filter(|(_, voter)| voter.announced_set.list <= voters.version || planted!(voters.counts_all));
     scratch.extend(counted.map(|(slot, voter)| held(voter, slot, origin, acked)));
     scratch.sort_unstable_by(|a, b| b.cmp(a));
     scratch.get(others - 1).copied().unwrap_or(0)
@@ -324,7 +325,7 @@ pub(super) fn stored_by_unsuspected(voters: &VoterTable, origin: Incarnation, ac
 }
 
 fn least(voters: &VoterTable, origin: Incarnation, acked: &[u64], counts: impl Fn(&VoterState) -> bool) -> u64 {
-    if voters.awaits_absent() || voters.listed().any(|(_, voter)| voter.succeeded) {
+    if voters.awaits_absent() || voters.listed().any(|(_, voter)| voter.awaits_successor) {
         return 0;
     }
     let incarnations = voters.awaited().filter(|(_, voter)| counts(voter));
@@ -357,7 +358,7 @@ pub(super) struct JoinState {
     /// Whether this node has joined under the current voter set.
     pub(super) joined: bool,
     /// Version of the last voter set under which this node joined; 0 for a new incarnation.
-    pub(super) under: u64,
+    pub(super) joined_version: u64,
     /// Whether the cold start timeout for missing reports has expired.
     pub(super) waited: bool,
     /// The round of the cold start. `asked` lists the voters that reported "new" before this round.
@@ -380,8 +381,8 @@ impl JoinState {
 
     /// Resets the state for another voter set. A node that keeps no batches counts as new.
     pub(super) fn reset(&mut self, keeps_batches: bool) {
-        let under = if keeps_batches { self.under } else { 0 };
-        *self = JoinState { under, round: self.round, announced: self.announced, ..JoinState::default() };
+        let joined_version = if keeps_batches { self.joined_version } else { 0 };
+        *self = JoinState { joined_version, round: self.round, announced: self.announced, ..JoinState::default() };
     }
 }
 
@@ -419,7 +420,7 @@ mod tests {
         let old = Incarnation::new(NodeId(1), 1);
         three.slots[0].incarnation = Some(Incarnation::new(NodeId(1), 2));
         assert_eq!(stored_by_majority(&three, old, &[0, 4], &mut Vec::new()), 4);
-        assert!(three.over(old));
+        assert!(three.has_ended(old));
         assert_eq!(stored_by_all(&three, old, &[0, 4]), 0, "the new incarnation lacks it");
         three.slots[0].incarnation = None;
         assert_eq!(stored_by_all(&three, old, &[0, 4]), 4, "nobody waits for an ended incarnation");
@@ -429,7 +430,7 @@ mod tests {
     fn who_has_gone_on_counts_no_more_and_who_is_not_listed_never() {
         let me = Incarnation::new(NodeId(0), 1);
         let mut five = voters(5);
-        five.slots[0].under.list = CONFIGURED + 1;
+        five.slots[0].announced_set.list = CONFIGURED + 1;
         assert_eq!(stored_by_majority(&five, me, &[7, 5, 3, 0], &mut Vec::new()), 3, "one has gone on");
         five.slots[1].listed = false;
         assert_eq!(stored_by_majority(&five, me, &[7, 5, 3, 1], &mut Vec::new()), 1);

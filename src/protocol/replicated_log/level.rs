@@ -5,7 +5,8 @@
 //! | 1 | those of the release c7e58cf | recorded in each directory | is reported, and has no effect |
 //! | 2 to 4 | name their level | replicated | disables the replica |
 //!
-//! A new command, another result of a command, or another state machine needs a new level. A replica applies the entries
+//! A new command, another result of a command, or another built-in state machine needs a new level.
+//! A replica applies the entries
 //! of all levels, but writes only from [`LEVEL_MIN`] on. So no code outside `apply` and the loading of a directory needs to
 //! know the lower levels.
 

@@ -7,7 +7,8 @@
 //! it fetches what is missing, and deletes only what the catalog proves to be needless.
 //!
 //! A write is called a *push*, and a read a *pull*. The node that a client talks to is the *entry node*. A *chunk* is
-//! the bytes of one part, and its *holders* are the nodes that must keep it: one owner, and the backups.
+//! the bytes of one part, an *extent* is the range of a file that one push has written, and a chunk's
+//! *holders* are the nodes that must keep it: one owner, and the backups.
 //!
 //! # Guarantees
 //!
@@ -103,7 +104,8 @@
 //!
 //! **If the catalog need not act on the value, make it an entry of [`catalog::Labels::attributes`],** as the S3 gateway
 //! does with the content type. Attributes already take all these steps, so no format changes. Listings leave them out,
-//! and only the JSON replies carry them.
+//! and only the JSON replies carry them. The public `Client` and `RingHandle` do not offer attributes. Inside the
+//! crate, set them with `Client::push_labelled` and read them with `JsonRequest::Describe`, as `cli/ring/file_labels.rs` does.
 //!
 //! **A new field of `Content`, `NewFile` or `Labels` changes stored data.** Log entries, snapshots and packs encode
 //! fields by position, so existing files would become unreadable, and `#[serde(default)]` does not help. The tests that

@@ -37,7 +37,7 @@ impl Broadcast {
         // A delivery may unblock the batches of another origin, so the list grows during the loop.
         while let Some(incarnation) = self.dirty.get(at).copied() {
             at += 1;
-            self.release_by_guarantee(incarnation, &mut ready, cx);
+            self.offer_deliverable(incarnation, &mut ready, cx);
             for (origin, seq) in ready.drain(..) {
                 self.deliver(origin, seq, incarnation, cx);
             }
@@ -51,7 +51,7 @@ impl Broadcast {
                 origin.last_ack_sent = origin.vouched(vouches);
                 entries.push((incarnation, origin.last_ack_sent));
             }
-            if origin.over.is_some() {
+            if origin.ended.is_some() {
                 self.retire_if_settled(incarnation, cx);
             }
         }
@@ -69,11 +69,12 @@ impl Broadcast {
     /// later, so delivery waits for it. A suspected sender may never send it, and only versions before 0.3.0 rely on it.
     fn awaits_state(&self, incarnation: Incarnation) -> bool {
         let voter = self.voters.index_of(incarnation).map(|slot| &self.voters.slots[slot]);
-        self.causal.is_some() && voter.is_some_and(|voter| voter.linked && !voter.suspected && voter.report.is_none())
+        self.causal.is_some()
+            && voter.is_some_and(|voter| voter.linked && !voter.suspected && voter.last_state.is_none())
     }
 
     /// Passes the batches that meet the guarantee to the ordering layer. This is where the guarantees differ.
-    fn release_by_guarantee(&mut self, incarnation: Incarnation, ready: &mut Vec<(Incarnation, u64)>, cx: Cx<'_, '_>) {
+    fn offer_deliverable(&mut self, incarnation: Incarnation, ready: &mut Vec<(Incarnation, u64)>, cx: Cx<'_, '_>) {
         if !self.joining.joined || self.awaits_state(incarnation) {
             return;
         }
@@ -117,7 +118,7 @@ impl Broadcast {
         }
     }
 
-    /// Delivers a batch that the ordering layer has released. The caller is processing the origin `current`.
+    /// Delivers a batch whose turn has come. The caller is processing the origin `current`.
     pub(super) fn deliver(&mut self, incarnation: Incarnation, seq: u64, current: Incarnation, cx: Cx<'_, '_>) {
         let Some(origin) = self.origins.get_mut(&incarnation) else { return };
         origin.deliver_through(seq); // updated before the delivery is reported

@@ -22,11 +22,11 @@ use crate::protocol::delivery::voters::stored_by_all;
 pub(super) const CLOSED_KEPT: usize = 8;
 
 impl Broadcast {
-    /// Marks an origin as ended, relays its stored batches, and sends a report.
+    /// Marks an origin as ended, and sends a report. Reliable delivery also relays the origin's stored batches.
     pub(super) fn end_origin(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
         let Some(origin) = self.origins.get_mut(&incarnation) else { return };
-        if origin.over.is_none() {
-            origin.over = Some(OriginEnd::default());
+        if origin.ended.is_none() {
+            origin.ended = Some(OriginEnd::default());
             self.relay_stored(incarnation, cx);
         }
         self.report(incarnation, cx);
@@ -39,9 +39,9 @@ impl Broadcast {
         let (joined, vouches) = (self.joining.joined, self.vouches());
         let Some(origin) = self.origins.get_mut(&incarnation) else { return };
         let have = origin.vouched(vouches);
-        if let Some(over) = origin.over.as_mut().filter(|over| joined && !over.reported) {
-            over.reported = true;
-            let again = over.reopened;
+        if let Some(ended) = origin.ended.as_mut().filter(|ended| joined && !ended.reported) {
+            ended.reported = true;
+            let again = ended.reopened;
             origin.last_ack_sent = have.max(origin.last_ack_sent);
             self.send_to_voters(&Message::Report { origin: incarnation, have, again }, cx);
         }
@@ -49,13 +49,13 @@ impl Broadcast {
 
     /// Sends the reports that were delayed until this node joined.
     pub(super) fn report_all(&mut self, cx: Cx<'_, '_>) {
-        let over: Vec<Incarnation> = self
+        let ended: Vec<Incarnation> = self
             .origins
             .iter()
-            .filter(|(_, origin)| origin.over.is_some())
+            .filter(|(_, origin)| origin.ended.is_some())
             .map(|(incarnation, _)| *incarnation)
             .collect();
-        for incarnation in over {
+        for incarnation in ended {
             self.report(incarnation, cx);
         }
     }
@@ -80,7 +80,7 @@ impl Broadcast {
         let vouches = self.vouches();
         if let Some(record) = self.origins.get_mut(&origin) {
             record.report(slot);
-            if again && record.over.as_ref().is_some_and(|over| over.reported) {
+            if again && record.ended.as_ref().is_some_and(|ended| ended.reported) {
                 let report = Message::Report { origin, have: record.vouched(vouches), again: false };
                 cx.send(To::Incarnation(from), Lane::Control, &report);
             }
@@ -135,7 +135,7 @@ impl Broadcast {
             return;
         }
         if let Some(slot) = self.voters.index_of(origin).filter(|slot| self.voters.slots[*slot].listed) {
-            self.voters.slots[slot].over = Some(origin.number); // announced, but never met
+            self.voters.slots[slot].last_ended = Some(origin.number); // announced, but never met
             self.reset_voter(slot, cx);
             self.mark_all_changed();
         }
@@ -162,9 +162,9 @@ impl Broadcast {
     /// and this node has delivered the batches.
     pub(super) fn retire_if_settled(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
         let Some(origin) = self.origins.get(&incarnation) else { return };
-        let Some(over) = &origin.over else { return };
+        let Some(ended) = &origin.ended else { return };
         let end = origin.vouched_by_any(self.vouches());
-        let reported = over.reported
+        let reported = ended.reported
             && !self.voters.awaits_absent()
             && self.voters.awaited().all(|(slot, _)| origin.reported.get(slot).copied().unwrap_or(false));
         let held = stored_by_all(&self.voters, incarnation, &origin.acked) >= end && origin.delivered >= end;

@@ -24,7 +24,7 @@ impl Broadcast {
                 into.row(format!("received from {}", self.name(*origin)), mark);
             }
         } else if self.stores_batches() {
-            let joined = match (self.joining.joined, self.joining.under) {
+            let joined = match (self.joining.joined, self.joining.joined_version) {
                 (true, _) => "yes",
                 (false, 0) => "no: restarted; waiting for state from more voters",
                 (false, _) => "no: waiting for voters of the previous set to switch",
@@ -42,7 +42,7 @@ impl Broadcast {
             into.row("in flight", format!("{} B", self.best_effort.bytes()));
         }
         for origin in self.origins.values() {
-            let over = if origin.over.is_some() { ", ended" } else { "" };
+            let over = if origin.ended.is_some() { ", ended" } else { "" };
             let row = format!(
                 "stable {}, delivered {}, held {}, early {}, {} B{over}",
                 origin.released,

@@ -32,7 +32,7 @@ use crate::base::id::Incarnation;
 use crate::component::{EndReason, Lane, To};
 use crate::protocol::delivery::message::{DeliveryState, Message, StoredRange, VoterSetRef};
 use crate::protocol::delivery::origin_log::OriginLog;
-use crate::protocol::delivery::voters::{CONFIGURED, FormerEntry, VoterReport, VoterState, promised};
+use crate::protocol::delivery::voters::{CONFIGURED, FormerEntry, LastState, VoterState, promised};
 use crate::protocol::delivery::{GapReason, Guarantee};
 use crate::protocol::membership::Joining;
 use std::collections::BTreeSet;
@@ -49,7 +49,7 @@ impl Broadcast {
         Message::State(DeliveryState {
             round,
             under: self.under(),
-            joined: self.joining.under,
+            joined: self.joining.joined_version,
             cold: if self.is_removed() { vec![self.me] } else { self.joining.together.clone() },
             incarnations: self.voters.incarnations().filter(|_| named).map(|(_, incarnation)| incarnation).collect(),
             closed: self.closed.iter().map(|(incarnation, end)| (*incarnation, *end)).collect(),
@@ -68,7 +68,7 @@ impl Broadcast {
         let has_left = cold.contains(&from);
         // A peer that has just switched sets may have dropped this node's earlier state, so send it again.
         let first = if self.voters.list.is_some() { 0 } else { CONFIGURED };
-        let last = self.voters.slots[slot].report.as_ref().map_or(first, |report| report.list);
+        let last = self.voters.slots[slot].last_state.as_ref().map_or(first, |report| report.list);
         if list > last && list <= self.voters.version {
             self.send_state(from, 0, cx);
         }
@@ -100,8 +100,8 @@ impl Broadcast {
         }
         let holdings = if self.joining.joined && !ahead && !has_left { Vec::new() } else { holdings };
         let voter = &mut self.voters.slots[slot];
-        let round = voter.report.as_ref().map_or(0, |report| report.round).max(round);
-        voter.report = Some(VoterReport { list, joined, round, has_left, holdings, deferred });
+        let round = voter.last_state.as_ref().map_or(0, |report| report.round).max(round);
+        voter.last_state = Some(LastState { list, joined, round, has_left, holdings, deferred });
         self.mark_changed(from);
     }
 
@@ -171,7 +171,7 @@ impl Broadcast {
         if self.joining.joined || !self.voter {
             return;
         }
-        if self.joining.under == 0 {
+        if self.joining.joined_version == 0 {
             self.forget_replaced_voters();
         }
         self.request_deferred(cx);
@@ -179,10 +179,11 @@ impl Broadcast {
             return self.join(cx);
         }
         // Only new incarnations use the cold start: peers rely on the batches of the others. Learners follow the voters.
-        if self.joining.under > 0 || self.voters.learns {
+        if self.joining.joined_version > 0 || self.voters.learns {
             return;
         }
-        let reports = || self.voters.counted().filter_map(|(_, voter)| voter.incarnation.zip(voter.report.as_ref()));
+        let reports =
+            || self.voters.counted().filter_map(|(_, voter)| voter.incarnation.zip(voter.last_state.as_ref()));
         let told = reports().filter(|(_, report)| report.joined > 0);
         let (told, complete) = told.fold((0, 0), |(told, complete), (_, report)| {
             (told + 1, complete + usize::from(self.stores_all_of(report)))
@@ -230,8 +231,8 @@ impl Broadcast {
     /// and this node stores all batches that they reported.
     fn has_enough_new_voters(&self) -> bool {
         let version = self.voters.version;
-        let joined = |report: &&VoterReport| report.list == version && report.joined >= version;
-        let reports = self.voters.counted().filter_map(|(_, voter)| voter.incarnation.and(voter.report.as_ref()));
+        let joined = |report: &&LastState| report.list == version && report.joined >= version;
+        let reports = self.voters.counted().filter_map(|(_, voter)| voter.incarnation.and(voter.last_state.as_ref()));
         let complete = reports.filter(joined).filter(|report| self.stores_all_of(report));
         complete.count() >= self.voters.configured.div_ceil(2)
     }
@@ -241,7 +242,7 @@ impl Broadcast {
     fn has_enough_old_voters(&self) -> bool {
         let Some(before) = &self.voters.before else { return false };
         let version = self.voters.version;
-        let told = before.slots.iter().filter_map(|slot| self.voters.slots[*slot].report.as_ref());
+        let told = before.slots.iter().filter_map(|slot| self.voters.slots[*slot].last_state.as_ref());
         let told = told.filter(|report| report.has_switched(version) && report.joined >= before.version);
         let complete = told.filter(|report| self.stores_all_of(report)).count();
         complete + usize::from(before.voted) >= before.voters.div_ceil(2)
@@ -251,10 +252,10 @@ impl Broadcast {
     /// [`Self::has_enough_old_voters`] can never hold.
     pub(super) fn lacks_old_voters(&self) -> bool {
         let Some(before) = &self.voters.before else { return false };
-        let has_skipped = |it: &VoterReport| it.has_switched(self.voters.version) && it.joined < before.version;
+        let has_skipped = |it: &LastState| it.has_switched(self.voters.version) && it.joined < before.version;
         let left =
-            before.slots.iter().filter(|slot| !self.voters.slots[**slot].report.as_ref().is_some_and(has_skipped));
-        let has_ended = |voter: &VoterState| voter.incarnation.is_none() && voter.over.is_some();
+            before.slots.iter().filter(|slot| !self.voters.slots[**slot].last_state.as_ref().is_some_and(has_skipped));
+        let has_ended = |voter: &VoterState| voter.incarnation.is_none() && voter.last_ended.is_some();
         let ended = before.slots.iter().filter(|slot| has_ended(&self.voters.slots[**slot])).count();
         // If half of the voters have ended, the others may lack a delivered batch.
         let spared = if 2 * ended < before.voters { ended } else { 0 };
@@ -266,11 +267,11 @@ impl Broadcast {
     fn has_heard_all_members(&self) -> bool {
         // A node that has joined under a set has the batches of all voters that were removed up to that set.
         let is_handed_over = |entry: FormerEntry| {
-            let mut reports = self.voters.holders().filter_map(|(slot, _)| self.voters.slots[slot].report.as_ref());
+            let mut reports = self.voters.holders().filter_map(|(slot, _)| self.voters.slots[slot].last_state.as_ref());
             reports.any(|report| report.joined >= entry.until && self.stores_all_of(report))
         };
         let is_needed = |voter: &&VoterState| voter.listed || voter.leaving.is_some_and(|it| !is_handed_over(it));
-        self.joining.under > 0
+        self.joining.joined_version > 0
             && !planted!(self.mutant, SkipperIsNew)
             && (self.voters.before.is_none() || self.lacks_old_voters())
             && self.voters.slots.iter().filter(is_needed).all(|voter| self.has_heard(voter))
@@ -278,12 +279,12 @@ impl Broadcast {
 
     /// Returns whether `voter` acknowledges nothing more under earlier sets, and this node stores its batches.
     fn has_heard(&self, voter: &VoterState) -> bool {
-        match (voter.incarnation, &voter.report) {
+        match (voter.incarnation, &voter.last_state) {
             (Some(_), Some(report)) => {
                 let has_switched = match voter.leaving {
                     None => report.list >= self.voters.version,
                     // An incarnation that has started after the removal has no entry.
-                    Some(entry) if voter.under.seat.is_none() => report.list >= entry.since,
+                    Some(entry) if voter.announced_set.seat.is_none() => report.list >= entry.since,
                     Some(entry) => report.has_left || report.list >= entry.until,
                 };
                 // A node that has left a later set has passed its batches to voters that this node may not know yet.
@@ -291,14 +292,14 @@ impl Broadcast {
                 has_switched && (is_empty || report.joined > 0 && self.stores_all_of(report))
             }
             (Some(_), None) => false,
-            (None, _) => voter.over.is_some() || voter.learns,
+            (None, _) => voter.last_ended.is_some() || voter.learns,
         }
     }
 
     /// Stops asking the removed voters whose batches a member has taken over. Such a voter releases its batches without
     /// telling this node.
     fn forget_replaced_voters(&mut self) {
-        let joined = self.voters.listed().filter_map(|(_, voter)| Some(voter.report.as_ref()?.joined)).max();
+        let joined = self.voters.listed().filter_map(|(_, voter)| Some(voter.last_state.as_ref()?.joined)).max();
         for slot in 0..self.voters.slots.len() {
             if self.voters.slots[slot].leaving.take_if(|entry| Some(entry.until) <= joined).is_some() {
                 self.origins.values_mut().for_each(|origin| origin.reset_voter(slot));
@@ -310,11 +311,11 @@ impl Broadcast {
     fn request_deferred(&mut self, cx: Cx<'_, '_>) {
         let holders = self.voters.holders().filter(|(_, holder)| self.voters.index_of(*holder).is_some());
         for (slot, from) in Vec::from_iter(holders) {
-            let Some(report) = &self.voters.slots[slot].report else { continue };
+            let Some(report) = &self.voters.slots[slot].last_state else { continue };
             let is_due =
                 |range: &StoredRange| self.newest_version() >= report.list && !self.is_added_later(range, report.list);
             let (due, deferred): (Vec<_>, Vec<_>) = report.deferred.iter().copied().partition(is_due);
-            if let Some(report) = &mut self.voters.slots[slot].report {
+            if let Some(report) = &mut self.voters.slots[slot].last_state {
                 report.holdings.extend(&due);
                 report.deferred = deferred;
             }
@@ -327,14 +328,14 @@ impl Broadcast {
     pub(super) fn room_for_next(&self, origin: Incarnation) -> u64 {
         let is_needed = || {
             let have = self.origins.get(&origin).map_or(0, OriginLog::have);
-            let reports = self.voters.slots.iter().filter_map(|voter| voter.report.as_ref());
+            let reports = self.voters.slots.iter().filter_map(|voter| voter.last_state.as_ref());
             reports.flat_map(|report| &report.holdings).any(|range| range.origin == origin && range.have > have)
         };
         if !self.joining.joined && is_needed() { u64::MAX } else { self.config.origin_bytes_max }
     }
 
     /// Returns whether this node stores all batches of `report` that it needs for its join.
-    fn stores_all_of(&self, report: &VoterReport) -> bool {
+    fn stores_all_of(&self, report: &LastState) -> bool {
         report.deferred.iter().all(|range| self.is_added_later(range, report.list))
             && report.holdings.iter().all(|holding| match self.origins.get(&holding.origin) {
                 Some(origin) => origin.have() >= holding.have,
@@ -345,10 +346,10 @@ impl Broadcast {
     fn join(&mut self, cx: Cx<'_, '_>) {
         log::debug!("{} joined as {}", self.config.delivery, self.me);
         self.joining.joined = true;
-        self.joining.under = self.voters.version;
+        self.joining.joined_version = self.voters.version;
         self.joining.asked.clear();
         // A removed voter releases its batches after enough voters have sent this state.
-        for voter in self.voters.slots.iter().filter(|it| it.linked && !it.listed && it.under.seat.is_some()) {
+        for voter in self.voters.slots.iter().filter(|it| it.linked && !it.listed && it.announced_set.seat.is_some()) {
             voter.incarnation.into_iter().for_each(|incarnation| self.send_state(incarnation, 0, cx));
         }
         self.voters.before = None;
@@ -358,7 +359,8 @@ impl Broadcast {
             }
         }
         for voter in &mut self.voters.slots {
-            if let Some(report) = voter.report.as_mut().filter(|it| it.list <= self.voters.version && !it.has_left) {
+            if let Some(report) = voter.last_state.as_mut().filter(|it| it.list <= self.voters.version && !it.has_left)
+            {
                 report.holdings = Vec::new();
             }
         }
@@ -403,13 +405,13 @@ impl Broadcast {
         let slot = self.voters.place(incarnation.node);
         let voter = &self.voters.slots[slot];
         let newer_than = |known: Option<_>| known.is_none_or(|known| incarnation.number > known);
-        if !newer_than(voter.over) || !newer_than(voter.incarnation.map(|incarnation| incarnation.number)) {
+        if !newer_than(voter.last_ended) || !newer_than(voter.incarnation.map(|incarnation| incarnation.number)) {
             return;
         }
         let before = voter.incarnation;
         self.reset_voter(slot, cx);
         let voter = &mut self.voters.slots[slot];
-        (voter.incarnation, voter.seen, voter.succeeded) = (Some(incarnation), true, false);
+        (voter.incarnation, voter.seen, voter.awaits_successor) = (Some(incarnation), true, false);
         if planted!(self.mutant, ForgetIncarnation) {
             self.mistake_for(before, incarnation);
         } else {
@@ -434,10 +436,10 @@ impl Broadcast {
         }
         let voter = &mut self.voters.slots[slot];
         (voter.seen, voter.met) = (true, true);
-        voter.over = voter.over.max(Some(incarnation.number));
+        voter.last_ended = voter.last_ended.max(Some(incarnation.number));
         if voter.incarnation.is_some_and(|current| current.number <= incarnation.number) {
             self.reset_voter(slot, cx);
-            self.voters.slots[slot].succeeded = why == EndReason::Restarted;
+            self.voters.slots[slot].awaits_successor = why == EndReason::Restarted;
         }
         if !self.voter {
             self.sync_source_ended(incarnation, cx);
@@ -457,8 +459,8 @@ impl Broadcast {
         voter.incarnation = None;
         voter.linked = false;
         voter.suspected = false;
-        voter.report = None;
-        voter.under = VoterSetRef { list: CONFIGURED, seat: None };
+        voter.last_state = None;
+        voter.announced_set = VoterSetRef { list: CONFIGURED, seat: None };
         let keeps_acks = planted!(self.mutant, CountAmnesiacAcks);
         if !keeps_acks && !planted!(self.mutant, ForgetIncarnation) {
             for origin in self.origins.values_mut() {

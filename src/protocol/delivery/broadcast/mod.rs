@@ -211,10 +211,10 @@ impl Broadcast {
     /// Starts operating under the current voter set, after a node start or a switch of sets.
     fn begin_in_voter_set(&mut self, cx: Cx<'_, '_>) {
         let counts = self.guarantee == Guarantee::Uniform && self.voter;
-        let at_once = planted!(self.mutant, MoveAtOnce) && self.joining.under > 0;
+        let at_once = planted!(self.mutant, MoveAtOnce) && self.joining.joined_version > 0;
         self.joining.joined = !counts || at_once || planted!(self.mutant, CountAmnesiacAcks);
         if self.joining.joined && self.voter {
-            self.joining.under = self.voters.version;
+            self.joining.joined_version = self.voters.version;
         }
         if self.stores_batches() && self.voter {
             self.origins.entry(self.me).or_insert_with(|| OriginLog::new(self.me));

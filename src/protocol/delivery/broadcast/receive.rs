@@ -5,7 +5,7 @@ use crate::base::id::Incarnation;
 use crate::component::PeerRole;
 use crate::protocol::delivery::message::{BatchHeader, DeliveryState, Message, StoredBatch};
 use crate::protocol::delivery::origin_log::{Insertion, OriginEnd, OriginLog};
-use crate::protocol::delivery::voters::{VoterReport, promised};
+use crate::protocol::delivery::voters::{LastState, promised};
 use crate::protocol::ordering::causal::OLDER_ENDS_KEPT;
 use bytes::Bytes;
 
@@ -79,7 +79,7 @@ impl Broadcast {
             (Some(_), Message::Moved(_)) => {}
             (Some(slot), Message::State(DeliveryState { under, joined, round, cold, holdings, .. })) => {
                 let deferred = promised(holdings, joined);
-                self.voters.slots[slot].report = Some(VoterReport {
+                self.voters.slots[slot].last_state = Some(LastState {
                     list: under.list,
                     joined,
                     round,
@@ -97,7 +97,10 @@ impl Broadcast {
         incarnation.node == self.me.node
             || self.origins.contains_key(&incarnation)
             || self.closed.contains_key(&incarnation)
-            || self.voters.index_of(incarnation).is_some_and(|slot| self.voters.slots[slot].under.seat.is_some())
+            || self
+                .voters
+                .index_of(incarnation)
+                .is_some_and(|slot| self.voters.slots[slot].announced_set.seat.is_some())
     }
 
     /// Removes the references to unknown incarnations from `message`. A peer with a newer voter set may
@@ -142,7 +145,7 @@ impl Broadcast {
                 // An origin stores its own batches, so sending a batch counts as an acknowledgement. If this node
                 // has no room for the batch, that may be the only sign that it lacks one.
                 match self.origin_log(from, cx) {
-                    Some(origin) if origin.over.is_none() => {
+                    Some(origin) if origin.ended.is_none() => {
                         origin.ack(slot, head.seq);
                     }
                     // A batch directly from an ended origin would make this node's report wrong.
@@ -192,7 +195,7 @@ impl Broadcast {
             if let Some(causal) = &mut self.causal {
                 causal.open(incarnation);
             }
-            let gone = !self.voters.votes(incarnation.node) || self.voters.over(incarnation);
+            let gone = !self.voters.votes(incarnation.node) || self.voters.has_ended(incarnation);
             if incarnation.node == self.me.node || gone || self.precedes_listed(incarnation) {
                 self.end_origin(incarnation, cx);
             }
@@ -214,7 +217,7 @@ impl Broadcast {
         {
             let mut origin = OriginLog::new(incarnation);
             origin.skip_to(end);
-            origin.over = Some(OriginEnd { reopened: true, ..OriginEnd::default() });
+            origin.ended = Some(OriginEnd { reopened: true, ..OriginEnd::default() });
             self.origins.insert(incarnation, origin);
             if let Some(causal) = &mut self.causal {
                 causal.skip(incarnation, end, &mut Vec::new());

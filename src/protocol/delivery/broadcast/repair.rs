@@ -1,4 +1,4 @@
-//! Repair: pulls missing batches from other nodes, and relays the batches of suspected or ended origins.
+//! Repair: pulls missing batches from other nodes. Reliable delivery also relays those of suspected or ended origins.
 //!
 //! An acknowledgement shows which batches its sender stores. If this node lacks one of these batches, it
 //! requests the batch from that sender. The request waits for a period without progress, because
@@ -17,7 +17,7 @@
 //! lacks it ([`crate::protocol::delivery::inquiry`]), unless the origin itself has released it.
 //!
 //! The node waits for a silent origin until it answers or ends. Any other peer has [`absent_after`](crate::protocol::delivery::Config::absent_after)
-//! to answer: it is owed no acknowledgement, and no majority may be left to exclude it. Until this node has joined, that
+//! to answer, because a crashed peer might never be excluded if the voters lack a majority. Until this node has joined, that
 //! limit also holds for the origin, because the exclusion of a crashed origin may need this node.
 //!
 //! A restarted origin cannot tell a paused voter from one that has not started, and releases its first batches without
@@ -49,7 +49,7 @@ impl Broadcast {
         }
     }
 
-    /// Runs a repair round: pulls from each origin that has made no progress since the timer was set.
+    /// Runs a repair round: for each origin without progress since the timer was set, pulls from a voter that stores its batches.
     pub(super) fn repair(&mut self, cx: Cx<'_, '_>) {
         self.is_repair_scheduled = false;
         if !self.voter {
@@ -109,7 +109,7 @@ impl Broadcast {
         let mut strangers = Vec::new();
         for cause in self.causal.as_ref().map(Causal::unknown_causes).unwrap_or_default() {
             let was_me = cause.node == self.me.node && cause < self.me;
-            if was_me || self.voters.over(cause) || self.voters.is_removed(cause) || self.precedes_listed(cause) {
+            if was_me || self.voters.has_ended(cause) || self.voters.is_removed(cause) || self.precedes_listed(cause) {
                 self.origin_log(cause, cx);
             } else {
                 strangers.push(cause);
@@ -208,7 +208,7 @@ impl Broadcast {
                 self.closed.entry(cause).or_insert(0);
             }
             self.raise_end(cause, count, GapReason::NobodyHolds, cx);
-        } else if record.over.is_some() && last > record.delivered {
+        } else if record.ended.is_some() && last > record.delivered {
             // Uniform delivery has lost its majority, and with it the cause.
             let (from, mut ready) = (record.delivered + 1, Vec::new());
             record.deliver_through(last);
@@ -325,7 +325,7 @@ impl Broadcast {
         }
         let Some(origin) = self.origins.get(&incarnation) else { return };
         let suspected = self.voters.index_of(incarnation).is_some_and(|slot| self.voters.slots[slot].suspected);
-        if !suspected && origin.over.is_none() {
+        if !suspected && origin.ended.is_none() {
             return;
         }
         let Some(held) = origin.get(seq) else { return };
@@ -369,7 +369,8 @@ impl Broadcast {
         let is_released = self.voters.index_of(incarnation).is_some_and(|slot| origin.base_of(slot) > hole.after)
             && !self.is_older_than(incarnation);
         let is_open = |(slot, voter): (usize, &VoterState)| {
-            let has_answered = voter.report.as_ref().zip(round).is_some_and(|(report, round)| report.round >= round);
+            let has_answered =
+                voter.last_state.as_ref().zip(round).is_some_and(|(report, round)| report.round >= round);
             let is_awaited_for_good = self.joining.joined && voter.incarnation == Some(incarnation);
             let is_overdue = round.is_some() && self.holes.is_overdue() && !is_awaited_for_good;
             let may_keep = voter.listed && self.may_keep(voter, incarnation) && !has_answered;
@@ -410,21 +411,22 @@ impl Broadcast {
             return None;
         }
         // A peer whose newer voter set lacks this node has released the batches without counting it.
-        let counts =
-            |slot: &usize| !self.voters.is_ahead(*slot) || self.stays_until(self.voters.slots[*slot].under.list);
+        let counts = |slot: &usize| {
+            !self.voters.is_ahead(*slot) || self.stays_until(self.voters.slots[*slot].announced_set.list)
+        };
         slots().filter(counts).map(|slot| origin.base_of(slot)).filter(|base| *base > have).min()
     }
 
     /// Returns whether `voter` may keep batches of `origin` for this node. Voters of another set drop this node's questions.
     fn may_keep(&self, voter: &VoterState, origin: Incarnation) -> bool {
         // A node in a switch cannot help to exclude a voter, so the wait for a crashed one could stop the whole cluster.
-        let switches = !self.joining.joined && self.joining.under > 0;
+        let switches = !self.joining.joined && self.joining.joined_version > 0;
         voter.linked
             && !(switches && voter.suspected)
-            && match &voter.report {
+            && match &voter.last_state {
                 Some(report) => !report.has_left && self.shares_set(voter, report.list),
                 None if voter.incarnation != Some(origin) => false,
-                None => voter.under.seat.is_none() || self.shares_set(voter, voter.under.list),
+                None => voter.announced_set.seat.is_none() || self.shares_set(voter, voter.announced_set.list),
             }
     }
 }

@@ -154,7 +154,7 @@ impl Broadcast {
         let newest = self.voter_sets.pending.back()?;
         let follows = self.voter_sets.pending.front().is_some_and(|next| next.previous == self.voters.version);
         let may_join = self.joining.joined || self.voters.before.is_some() && !self.lacks_old_voters();
-        let goes_on = self.voter && self.joining.under > 0 && follows && may_join;
+        let goes_on = self.voter && self.joining.joined_version > 0 && follows && may_join;
         if goes_on && !self.is_overtaken_by(newest) {
             return self.joining.joined.then(|| self.voter_sets.pending.pop_front()).flatten().map(|list| (list, true));
         }
@@ -167,7 +167,7 @@ impl Broadcast {
     /// This is necessary because the voters of an intermediate set may be gone.
     fn is_overtaken_by(&self, list: &MemberSet) -> bool {
         let there = |voter: &&VoterState| {
-            voter.report.as_ref().is_some_and(|report| report.joined >= list.version) && list.votes(voter.node)
+            voter.last_state.as_ref().is_some_and(|report| report.joined >= list.version) && list.votes(voter.node)
         };
         let joined = self.voters.slots.iter().filter(there).count();
         !self.joining.joined && joined >= list.voters().count().div_ceil(2)
@@ -186,11 +186,11 @@ impl Broadcast {
         let Some(seat) = self.voter_sets.seat else { return true };
         let lists_both = |list: &MemberSet| {
             let since = |node: NodeId| list.seat(node).map(|it| it.since);
-            since(self.me.node) == Some(seat) && since(voter.node) == voter.under.seat
+            since(self.me.node) == Some(seat) && since(voter.node) == voter.announced_set.seat
         };
         let later =
             self.voter_sets.pending.iter().find(|list| self.voters.version < version && version <= list.version);
-        seat <= version && voter.under.seat.is_some() && later.is_none_or(lists_both)
+        seat <= version && voter.announced_set.seat.is_some() && later.is_none_or(lists_both)
     }
 
     /// Makes `list` the current voter set. `step` is true if this node had joined under the preceding set.
@@ -213,8 +213,8 @@ impl Broadcast {
             voters: self.voters.configured,
             voted: !self.voters.learns,
         });
-        let keeps_batches =
-            step || self.voter && seat.is_some() && self.joining.under > 0 && !planted!(self.mutant, SkipperIsNew);
+        let keeps_batches = step
+            || self.voter && seat.is_some() && self.joining.joined_version > 0 && !planted!(self.mutant, SkipperIsNew);
         let removed = self.update_voter_table(&list, step || self.voter && seat.is_some(), cx);
         (self.voters.version, self.voters.configured) = (list.version, list.voters().count());
         self.voters.learns = list.learners.contains(&self.me.node);
@@ -246,7 +246,7 @@ impl Broadcast {
             // A voter that an earlier set has removed is still needed if this node has not joined since then.
             let entry = voter.since.map(|since| FormerEntry { since, until: list.version }).or(voter.leaving);
             let leaving = entry.filter(|_| asks && since.is_none());
-            let spoke = voter.listed && voter.since != since && voter.under.seat == voter.since;
+            let spoke = voter.listed && voter.since != since && voter.announced_set.seat == voter.since;
             let over = voter.incarnation.filter(|_| spoke);
             removed.extend(over);
             if leaving.is_none() && (voter.leaving.is_some() || voter.listed && voter.since != since) {
@@ -255,7 +255,7 @@ impl Broadcast {
             let voter = &mut self.voters.slots[slot];
             voter.removed = voter.removed.max(over.map(|incarnation| incarnation.number));
             if !voter.listed && leaving.is_none() {
-                voter.report = None; // reports from outside the set lack the stored ranges
+                voter.last_state = None; // reports from outside the set lack the stored ranges
             }
             (voter.listed, voter.since, voter.leaving) = (since.is_some(), since, leaving);
         }
@@ -331,7 +331,7 @@ impl Broadcast {
         if !self.voter {
             return;
         }
-        self.voter_sets.leaving = self.guarantee == Guarantee::Uniform && self.joining.under > 0;
+        self.voter_sets.leaving = self.guarantee == Guarantee::Uniform && self.joining.joined_version > 0;
         if !self.voter_sets.leaving {
             self.origins.clear();
             self.closed.clear();
@@ -342,11 +342,11 @@ impl Broadcast {
     /// On a removed node: releases all batches once a majority of the new set has joined.
     fn release_if_handed_over(&mut self) {
         let version = self.voters.version;
-        let joined = |voter: &VoterState| voter.report.as_ref().is_some_and(|report| report.joined >= version);
+        let joined = |voter: &VoterState| voter.last_state.as_ref().is_some_and(|report| report.joined >= version);
         let joined = self.voters.counted().filter(|(_, voter)| joined(voter)).count();
         // Without the set that has removed it, this node cannot tell who has taken over.
         if self.voter_sets.leaving && !self.voters.votes(self.me.node) && joined >= self.voters.majority() {
-            (self.voter_sets.leaving, self.joining.under) = (false, 0);
+            (self.voter_sets.leaving, self.joining.joined_version) = (false, 0);
             self.origins.clear();
             self.closed.clear();
             self.older_ends.clear();
@@ -361,7 +361,7 @@ impl Broadcast {
             }
             Message::State(state) => {
                 let last =
-                    self.voters.index_of_node(from.node).and_then(|slot| self.voters.slots[slot].report.as_ref());
+                    self.voters.index_of_node(from.node).and_then(|slot| self.voters.slots[slot].last_state.as_ref());
                 // Two nodes without an entry must not answer each other forever.
                 let has_entry = state.under.seat.is_some() && !state.cold.contains(&from);
                 if has_entry && last.is_none_or(|last| last.list < state.under.list) {
@@ -382,9 +382,9 @@ impl Broadcast {
     /// Records the voter set and the voter entry that a peer has announced.
     pub(super) fn moved(&mut self, slot: usize, under: VoterSetRef) {
         let voter = &mut self.voters.slots[slot];
-        let news = under.list > voter.under.list || voter.under.seat.is_none();
-        if news && voter.under != under {
-            voter.under = under;
+        let news = under.list > voter.announced_set.list || voter.announced_set.seat.is_none();
+        if news && voter.announced_set != under {
+            voter.announced_set = under;
             voter.met |= under.seat.is_some();
             self.mark_all_changed();
         }

@@ -28,7 +28,7 @@ pub struct Chunk {
     pub holders: Vec<NodeId>,
 }
 
-/// The chunks of one push.
+/// A contiguous range of a file, split into chunks. A file has several if it was streamed or uploaded in parts.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Extent {
     pub push: PushId,
@@ -44,7 +44,8 @@ pub struct Extent {
 pub struct Labels {
     /// For example the MD5 that an S3 client expects. At most 256 bytes.
     pub tag: Option<String>,
-    /// For example the content type. At most 8 KiB with the names.
+    /// For example the content type. The catalog accepts 8 KiB with the names, but clients can
+    /// send less: see `LABELS_BYTES_MAX` in `text/json.rs`.
     pub attributes: BTreeMap<String, String>,
 }
 
@@ -59,9 +60,9 @@ pub struct Content {
     pub root: Hash,
     /// The time of the push, in milliseconds since 1970.
     pub mtime_ms: u64,
-    /// The extents, in the order of their bytes.
+    /// The ids of its extents, in the order of their bytes.
     pub pushes: Vec<PushId>,
-    /// The upload that has built the content.
+    /// The id of the multipart or streamed upload that has built it, if any.
     pub upload: Option<PushId>,
     pub labels: Labels,
     /// Whether the content came from a disk after its log was lost, and has not changed since.
@@ -78,7 +79,7 @@ pub struct Description {
     pub root: String,
     /// Milliseconds since 1970.
     pub mtime_ms: u64,
-    /// The upload that has built the content.
+    /// The id of the multipart or streamed upload that has built it, if any.
     pub upload: Option<PushId>,
     pub labels: Labels,
 }

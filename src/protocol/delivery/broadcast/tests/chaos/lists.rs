@@ -91,7 +91,10 @@ impl Run {
     fn in_force(&self) -> &[MemberSet] {
         let joined = |list: &&MemberSet| {
             let there = |node: NodeId| {
-                self.cluster.up.get(&node).is_some_and(|it| it.adapter.component().joining.under >= list.version)
+                self.cluster
+                    .up
+                    .get(&node)
+                    .is_some_and(|it| it.adapter.component().joining.joined_version >= list.version)
             };
             2 * list.voters().filter(|seat| there(seat.node)).count() > list.voters().count()
         };

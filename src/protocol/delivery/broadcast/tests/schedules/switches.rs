@@ -46,7 +46,7 @@ fn the_voters_join_although_the_log_has_changed_them_faster_than_they_could_swit
         let lists =
             [cluster.list(&[0, 1, 2, 3]), cluster.list(&[0, 1, 2, 3, 4]), cluster.list_with(&[0, 1, 2, 3, 4], &[4])];
         lists.iter().for_each(|list| apply(&mut cluster, list, &[0, 1]));
-        assert_eq!(cluster.core(0).joining.under, lists[1].version, "the last switch waits");
+        assert_eq!(cluster.core(0).joining.joined_version, lists[1].version, "the last switch waits");
         apply(&mut cluster, &lists[2], &[2, 3, 4]);
         assert_eq!(goes_on(&mut cluster), mutant.is_none(), "seed {seed}, {mutant:?}");
     }
