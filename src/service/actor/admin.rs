@@ -15,7 +15,7 @@ use nodewright::{Bytes, CallError, Encoding};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The time in which a node answers.
+/// The timeout for the calls that a node makes to answer a request.
 pub const SERVICE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Serialize, Deserialize, Debug)]

@@ -32,7 +32,7 @@ pub(super) struct Arrivals {
     probes: Vec<Incarnation>,
 }
 
-/// A probe is open exactly while requests wait.
+/// The held-back requests of one sender. Its probe is unanswered exactly while `waiting` is not empty.
 #[derive(Default)]
 struct Peer {
     probed_at: Time,
@@ -68,7 +68,8 @@ impl Arrivals {
         std::mem::take(&mut self.probes)
     }
 
-    /// Returns the waiting requests of `from`. Drops a possible duplicate without a response if its call has already ended.
+    /// Handles an echo from `from`, and returns its waiting requests. A possible duplicate whose call has already ended
+    /// is dropped without a response.
     pub(super) fn echoed(&mut self, from: Incarnation, open: &OpenCalls, now: Time) -> Vec<Request> {
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.waiting.is_empty()) else { return Vec::new() };
         if now.since(peer.probed_at) > TRUST_TIME {

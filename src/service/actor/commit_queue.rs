@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// A command takes changes up to this size, or one larger change.
 const COMMAND_BYTES: usize = 512 << 10;
-/// No turn begins while the changes have this size.
+/// Backpressure: no turn begins while the staged changes have at least this size.
 pub(super) const STAGED_BYTES_MAX: usize = 16 << 20;
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
@@ -50,7 +50,8 @@ pub(super) struct UsedKey {
 
 #[derive(Default)]
 pub(super) struct CommitQueue {
-    /// Each change with its time and its size. The open command has the first `proposed` of them.
+    /// The changes that are not stored yet, each with the time of its staging and its size. The first `proposed` of
+    /// them are in `command`.
     staged: VecDeque<(Change, Time, usize)>,
     proposed: usize,
     bytes: usize,
@@ -76,7 +77,7 @@ impl CommitQueue {
         self.per_shard.get(&shard).is_some_and(|count| *count > 0)
     }
 
-    /// Returns a time before which all changes are in this node's replica.
+    /// Returns a time such that all changes staged before it are committed, and applied in this node's replica.
     pub(super) fn stored_until(&self) -> Time {
         self.staged.front().map_or(Time(u64::MAX), |(_, at, _)| *at)
     }

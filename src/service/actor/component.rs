@@ -51,12 +51,13 @@ const QUICK_TICK: Duration = Duration::from_millis(10);
 /// A host waits this long for the lock of the next host, and then starts again, because the next host may have changed.
 /// A shorter time would cost more log entries, and each outdated wait costs a lease.
 const WATCH_TIME: Duration = Duration::from_secs(600);
-/// Tells wait up to this time for further tells, or until there are so many, and then leave in one batch.
+/// Tells are batched: they wait up to `LINGER` for further tells, or until there are `LINGERING_MAX` of them.
 const LINGER: Duration = Duration::from_millis(1);
 const LINGERING_MAX: usize = 256;
 /// Requests wait while their peer has so many unacknowledged bytes.
 const UNACKNOWLEDGED_MAX: u64 = 16 << 20;
-/// A hand-over ends when no request has arrived for this time, because all senders then know the new owners.
+/// A hand-over ends when the node has had no lease and no request for this time, because all senders then know the new
+/// owners.
 const QUIET_TIME: Duration = Duration::from_millis(400);
 /// If the cluster's time jumps ahead by more than this, the timers from earlier owners are scheduled again.
 const JUMP_MS: u64 = 1000;
@@ -108,18 +109,19 @@ pub(super) enum Alarm {
     ActorTimer,
     /// The tells that wait for a batch must leave.
     Linger,
-    /// Turns wait behind a handler that may be slow, and may need another thread.
+    /// Turns wait behind a handler that may be slow, and may need another thread. With `threads` set to 0, this alarm
+    /// runs the remaining turns.
     Stall,
 }
 
 pub(super) enum Signal {
     Alarm(Alarm),
-    /// The placement if it has changed, the content of the ledger, and the cluster level.
+    /// The placement if it has changed, the summary of the ledger, and the cluster level.
     Polled(Result<(Option<Placement>, Usage, u8), CallError>),
     Locked(Result<Option<HeldLease>, CallError>),
     /// The outcome of a command of the host lease, with the time of its proposal.
     LeaseCommitted(Time, Proposed),
-    /// The same for a command of the commit queue.
+    /// The outcome of a command of the commit queue, with the time of its proposal.
     Stored(Time, Proposed),
     /// The local time at which the cluster's time was requested, and the answer.
     ClusterTime(Time, Option<Duration>),
@@ -182,7 +184,8 @@ pub(super) struct ActorHost<A: Actor> {
     log_disabled: Option<String>,
     /// The number of tells that wait for their batch to fill. `None` if the next flush must send at once.
     lingering: Option<usize>,
-    /// Whether the next flush must run the owner. Each call causes several flushes, and most concern only the sender.
+    /// Whether the next `NetComponent::flush` must run the owner. Each call to an actor causes several such flushes,
+    /// and most concern only the sender.
     concerns_owner: bool,
     /// The handovers to read again at the next tick.
     reopen: Vec<(u16, u64)>,
@@ -278,8 +281,9 @@ impl<A: Actor> ActorHost<A> {
             }
             Signal::Watched(host, false) => {
                 self.host_lease.watched(host);
-                // If the log refuses this node at once, polling again would spin without a pause. A host loses its
-                // lease in that case, so only hosts poll here, and other nodes wait for the tick.
+                // Each poll starts the next wait for a lock. If the log refused that at once, polling here would be a
+                // busy loop. A host loses its lease in that case, so only hosts poll here, and other nodes wait for the
+                // tick.
                 if self.host_lease.joined().is_some() {
                     self.poll(cx);
                 }

@@ -41,13 +41,13 @@ pub(super) enum Loaded {
 
 enum Done {
     Load(Vec<Address>, Result<Vec<Option<Bytes>>, Failure>),
-    /// A load that only shows whether a state can be read again.
+    /// A load that only tests whether an unreadable state can be read again. With `true`, it can.
     Probe(Arc<str>, bool),
     /// A step of the write-behind, or a check. With `true`, it has made progress.
     Step(Result<bool, Failure>),
 }
 
-/// Since when something fails, and the last cause.
+/// When the loads or the steps began to fail, and the latest cause. `None` while they work.
 type Outage = Option<(Time, Failure)>;
 
 /// A state that could not be loaded. The general checks of the database may succeed meanwhile, so this key is probed

@@ -126,7 +126,8 @@ pub(super) fn fingerprint_fits<A: Actor>(fingerprint: u64, bytes: &[u8]) -> bool
 /// Returns a stored answer in this program's encoding. Another version of the program may have stored it.
 fn recalled<A: Actor>(Receipt { about, answer: kept }: &Receipt, message: &[u8]) -> Outcome {
     let recall = || match A::ENCODING {
-        // A small number is valid in both encodings, with two meanings.
+        // The first attempt was self-describing, so its answer is too. The bytes alone could not show that: a small
+        // number is valid in both encodings, with two meanings.
         Encoding::Compact if is_of_described::<A>(*about, message) && !kept.is_empty() => {
             Encoding::Compact.to_bytes(&decode_whole::<A::Answer>(kept)?)
         }

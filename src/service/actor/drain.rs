@@ -3,12 +3,12 @@
 //! A shard can close when it has no running turn. So it *drains*: no new turn begins. But a running handler may be
 //! waiting for an actor of the draining shard, which would be a deadlock. Two rules prevent that.
 //!
-//! 1. Each ask has a *depth*, the number of handlers that wait for it. The drain admits asks that are deeper than a
-//!    running turn. Their actors must first handle the messages that are ahead in the mailbox. These inherit the depth,
-//!    so that they do not admit further asks of the same depth.
+//! 1. Each ask has a *depth*, the number of handlers that wait for it. The drain admits an actor that has an ask deeper
+//!    than a running turn, because that turn may be waiting for it. The actor must first handle the messages ahead of
+//!    that ask. These inherit its depth, so that their turns do not admit further asks of the same depth.
 //! 2. An ask from a spawned task has no depth, and a handler can hang. So if no turn ends for a while, the drain is
-//!    *paused* until all turns that were running at that moment have ended. The time before a pause doubles each round.
-//!    After 16 s, the final round begins, which has no pause.
+//!    *paused*: any turn may begin, until all turns that were running at that moment have ended. The time before a
+//!    pause, the *span*, doubles each round. After 16 s, the final round begins, which has no pause.
 
 use nodewright::component::Time;
 use std::collections::BTreeMap;
@@ -30,7 +30,8 @@ const HANGS_AFTER: Duration = Duration::from_secs(16);
 #[derive(Clone, Copy)]
 pub(super) struct ActiveTurn {
     pub(super) shard: u16,
-    /// The current time if the turn still waits for a thread.
+    /// When the turn began to run or, if it has been suspended, to wait. Otherwise the current time if it has no
+    /// thread.
     pub(super) start: Time,
     pub(super) depth: u8,
 }
@@ -114,6 +115,7 @@ impl Drain {
         if now >= self.final_round_at {
             self.is_paused = false;
             // A turn may wait for an actor in another shard, whose handler waits for an ask of low depth to this shard.
+            // So if no turn has ended for a while, assume such a deadlock, and admit all asks of handlers.
             self.least_depth = turns.least_depth.map(|least| if quiet >= DEADLOCK_AFTER { 0 } else { least });
             return turns.least_depth.is_none() && is_stored || now.since(self.final_round_at) >= HANGS_AFTER;
         }

@@ -31,7 +31,7 @@ use std::time::Duration;
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// Maximum number of keys or messages in one page. The log's thread collects them.
 pub(super) const PAGE_MAX: usize = 1000;
-/// So many states are migrated at once.
+/// Maximum number of states that are migrated concurrently.
 const MIGRATING_MAX: usize = 64;
 /// The time after which a migration looks for room in the log again.
 const ROOM_PAUSE: Duration = Duration::from_millis(50);
@@ -66,8 +66,9 @@ impl<A: Actor> ActorHandle<A> {
         decoded::<A>(self.submit(envelope::<A>(&self.node, key, &message, None, false, timeout))?)
     }
 
-    /// Asks as [`ActorHandle::ask`] does. If the actor has answered a call with this `idempotency_key` in the last
-    /// [10 minutes](super::Actors::key_life), from any node, the result is that answer. An actor that is not durable forgets them when it moves.
+    /// Asks as [`ActorHandle::ask`] does. If the actor has answered a call with this `idempotency_key` in the last [10
+    /// minutes](super::Actors::key_life), from any node, the result is that answer. An actor that is not durable
+    /// forgets its idempotency keys when it moves.
     ///
     /// A durable actor keeps the key of a handler's call while that handler can run again.
     ///
@@ -92,7 +93,8 @@ impl<A: Actor> ActorHandle<A> {
     /// node publishes [`TellFailed`](super::TellFailed), and [`ActorHandle::flush`] returns the error. It is lost if
     /// this node stops first.
     ///
-    /// When a mailbox full of this node's messages waits for the key, the call waits until the message is handled.
+    /// Backpressure: if this node already has as many open messages for the key as a mailbox holds, the call waits
+    /// until its own message is handled.
     ///
     /// # Errors
     /// As [`ActorHandle::ask`].
@@ -255,7 +257,7 @@ impl<A: Actor> ActorHandle<A> {
         block_on(migrate_all::<A>(self.states(timeout)?, timeout))
     }
 
-    /// Follows an order for the [database](super::Actors::store) of these actors, and tells where their states are.
+    /// Carries out `order` on the [database](super::Actors::store) of these actors, and returns where their states are.
     /// A move goes on after the call.
     ///
     /// # Errors
@@ -570,7 +572,7 @@ pub(super) async fn migrate_page<A: Actor>(states: &States, after: &str) -> Resu
         for key in keys {
             calls.push(async move {
                 let mut done = request::<A>(states, RequestKind::Migrate, key, present.into()).await;
-                // The next shipment makes room.
+                // The log's budget is used up. The next shipment to the database frees space, so retry.
                 while matches!(&done, Err(error @ CallError::Refused(_)) if error.kind() == ErrorKind::NoSpace)
                     && states.left() > 2 * ROOM_PAUSE
                     && states.read(Consistency::Stale, |it| *it.ledger().shipping().phase() == Phase::Database).await?

@@ -4,10 +4,10 @@
 //! same key.
 //!
 //! **Space.** The messages of a sending shard arrive in one order for all keys, so refusing those for one key would
-//! block the others. Therefore a key with a *backlog* does not count against the space that all keys share, and may
-//! take as much of the budget as is still free. Its senders learn its *allowance*: how many more bytes it can take,
-//! with a margin. A sender that holds so many bytes for the key treats it as *full*, and lets the handlers fail that
-//! send to it.
+//! block the others. Therefore a key with a *backlog*, an unusually large queue, does not count against the space that
+//! all keys share, and may take as much of the budget as is still free. Its senders learn its *allowance*: how many
+//! more bytes it can take, with a margin. Once a sender's outbox has that many bytes for the key, the sender treats it
+//! as *full*: the handlers of calls and timers then fail if they send to it.
 
 use super::ledger::{MailChange, Number, Received, StoredMessage, Stream};
 use super::retries::{Cause, Retries};
@@ -227,7 +227,7 @@ struct Shares {
     budget: u64,
     /// The size of each key's messages, including those that are not stored yet.
     loads: BTreeMap<Name, u64>,
-    /// The sums of the loads that are no backlog, and of the backlogs.
+    /// The total size of the messages for keys without a backlog (index 0), and for keys with one (index 1).
     sums: [u64; 2],
 }
 

@@ -41,7 +41,7 @@ pub(super) struct HostLease {
     is_cut_off: bool,
     attempts: u64,
     holding: Option<Holding>,
-    /// When the next lock or proposal may begin. `None` while one is open.
+    /// The earliest time for the next lock request or proposal. `None` while one is in flight.
     free_at: Option<Time>,
     /// The node does not want to be a host, or may not.
     is_retiring: bool,
@@ -77,7 +77,8 @@ impl HostLease {
         self.voters = u16::try_from(voters).unwrap_or(u16::MAX);
     }
 
-    /// Tells the placement what this node can do, and whether its database fails.
+    /// Notes what this node can do, and whether its database fails. A later `step` proposes this if the placement
+    /// differs.
     pub(super) fn declare(&mut self, ability: Ability, is_cut_off: bool) {
         (self.ability, self.is_cut_off) = (ability, is_cut_off);
     }
@@ -119,7 +120,8 @@ impl HostLease {
         true
     }
 
-    /// Returns the next host to watch, and its lock. After the wait, and after the report, call [`HostLease::watched`].
+    /// Returns the host to watch, and the name of its lock. Call [`HostLease::watched`] when the wait for that lock has
+    /// ended or, if it has succeeded, when the host's departure has been proposed.
     pub(super) fn watch(
         &mut self,
         placement: &Placement,
@@ -137,7 +139,8 @@ impl HostLease {
         self.watched.insert(*next).then(|| (*next, host.lock.clone()))
     }
 
-    /// Returns the next step. `closed` lists the epochs that this node has ended, but that the log still counts.
+    /// Returns the next step. `closed` lists the epochs that this node has ended, but that the placement still gives to
+    /// it.
     pub(super) fn step(
         &mut self,
         me: Incarnation,

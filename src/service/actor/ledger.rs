@@ -20,9 +20,10 @@ use std::ops::Bound;
 
 /// How long an idempotency key is valid at least.
 pub(super) const KEY_LIFE_MS: u64 = 600_000;
-/// How long the outcomes of a silent sender are kept. A call lasts 10 minutes at most; the rest is for wrong clocks.
+/// How long the receipts of a silent sender are kept. A call lasts 10 minutes at most; the rest allows for clock
+/// errors.
 const SENDER_LIFE_MS: u64 = 3_600_000;
-/// The same from level 3 on, where outages and jumps of the clock are not counted.
+/// Replaces `SENDER_LIFE_MS` from cluster level 3 on, where outages and jumps of the clock do not age a receipt.
 const SENDER_RUNNING_LIFE_MS: u64 = 900_000;
 const EXPIRY_EVERY_MS: u64 = 60_000;
 /// From level 3 on, the hosts write at least once a minute while there are receipts. So a longer gap between two writes
@@ -49,7 +50,8 @@ pub struct StoredTimer {
 /// The answer to a call that may be repeated.
 #[derive(Serialize, Deserialize, Clone)]
 pub struct Receipt {
-    /// A hash of the actor's key. With an idempotency key, a fingerprint of the message.
+    /// For a receipt filed by sender and number, a hash of the actor's key. For one filed by idempotency key, a
+    /// fingerprint of the message.
     pub about: u64,
     pub answer: Bytes,
 }
@@ -185,14 +187,14 @@ pub(super) struct Usage {
     pub(super) expired_at_ms: u64,
     /// See [`Holds::rounds`].
     pub(super) rounds: Vec<(u64, u64)>,
-    /// The number of states and deletions.
+    /// The number of states and tombstones in the log, including those in the open shipment.
     pub(super) states: u64,
     /// Whether enough states wait for the database to fill a shipment.
     pub(super) fills_shipment: bool,
     pub(super) phase: Phase,
     /// When the open shipment was packed.
     pub(super) shipment_ms: Option<u64>,
-    /// Zero without a pause.
+    /// When the pause of the shipments ends, in the time of the state machine. Zero without a pause.
     pub(super) paused_until_ms: u64,
 }
 
@@ -203,7 +205,7 @@ pub(super) struct Handover {
     /// For each sender: the time of its last change, and its receipts by number.
     pub(super) senders: BTreeMap<Incarnation, (u64, BTreeMap<u64, Receipt>)>,
     pub(super) keyed: BTreeMap<ScopedKey, (u64, Receipt)>,
-    /// Unused below level 3, so that those snapshots keep their bytes.
+    /// Empty and not serialised below cluster level 3, so that the snapshots of those levels do not change.
     #[serde(default, skip_serializing_if = "Mail::is_unused")]
     pub(super) mail: Mail,
 }
@@ -234,7 +236,7 @@ impl Mail {
         sent.chain(marks).chain(self.received.into_iter().map(|(number, it)| MailChange::Keep(number, it)))
     }
 
-    /// Applies a change, and keeps the sum of the messages' sizes.
+    /// Applies a change, and updates `sum` by the bytes of the messages that it adds or frees.
     pub(super) fn apply(&mut self, change: MailChange, sum: &mut u64) {
         let (added, freed) = match change {
             MailChange::Send(to_type, number, message) => {
@@ -266,7 +268,7 @@ struct StoredShard {
     /// Empty bytes are a tombstone, which hides an older state in the shipment or the database.
     states: BTreeMap<String, Bytes>,
     handover: Handover,
-    /// The size of the senders' receipts, unless they have changed since it was read.
+    /// Caches the size of the senders' receipts. It is cleared when they may have changed.
     #[serde(skip)]
     sender_bytes: OnceCell<u64>,
 }
@@ -284,7 +286,7 @@ pub(super) struct Ledger {
     /// The size of all states, timers, stored messages and idempotency keys.
     bytes: u64,
     expired_at_ms: u64,
-    /// Unused below level 3, so that those snapshots keep their bytes.
+    /// Empty and not serialised below cluster level 3, so that the snapshots of those levels do not change.
     #[serde(default, skip_serializing_if = "Holds::is_unused")]
     holds: Holds,
     #[serde(default, skip_serializing_if = "Shipping::is_unused")]
@@ -501,7 +503,7 @@ impl Ledger {
         self.drop_receipts(now_ms, SENDER_RUNNING_LIFE_MS);
     }
 
-    /// Drops receipts by the rule of level 2, for which an outage counts.
+    /// Drops receipts by the rule of cluster level 2, under which they also age during an outage.
     pub(super) fn expire_by_date(&mut self, now_ms: u64) {
         self.drop_receipts(now_ms, SENDER_LIFE_MS);
     }
@@ -526,7 +528,7 @@ fn state_bytes((key, state): (&String, &Bytes)) -> u64 {
     RECORD_BYTES + (key.len() + state.len()) as u64
 }
 
-/// Sets or removes a record, and keeps the sum of the sizes.
+/// Sets or removes a record, and updates `sum` by the difference in size.
 fn replace<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, new: Option<V>, sum: &mut u64, size: impl Fn(&V) -> usize) {
     let counted = |value: Option<&V>| value.map_or(0, |value| RECORD_BYTES + size(value) as u64);
     *sum += counted(new.as_ref());

@@ -53,9 +53,9 @@ pub(super) enum MaintenanceStep {
 }
 
 pub(super) struct Maintenance<A> {
-    /// The ledger's time of the last sweep.
+    /// Watches `Usage::expired_at_ms`, the ledger's time of the last sweep.
     sweep: Unchanged,
-    /// The number of each holder's round.
+    /// Watches the number of each holder's current round.
     rounds: BTreeMap<u64, Unchanged>,
     /// This node's floors, as the ledger has them.
     settled: Vec<u64>,
@@ -64,7 +64,7 @@ pub(super) struct Maintenance<A> {
     actor: PhantomData<fn(A)>,
 }
 
-/// A number in the ledger, and since when this node sees it.
+/// A value in the ledger, and the local time since which this node has seen it unchanged.
 #[derive(Default)]
 struct Unchanged(Option<(u64, Time)>);
 
@@ -96,8 +96,8 @@ impl<A: Actor> Maintenance<A> {
         }
     }
 
-    /// Reports this node's floors, below which the ledger needs no receipts. A request carries only the floor from
-    /// before it, so the receipts of the last calls would otherwise stay.
+    /// Reports this node's floors, below which the ledger needs no receipts. A request carries only the floor from the
+    /// time when it was sent, so the receipts of an idle sender's last calls would otherwise stay.
     pub(super) fn settle<C: NetComponent<Signal: From<MaintenanceStep>>>(
         &mut self,
         floors: impl Iterator<Item = u64>,

@@ -13,7 +13,11 @@
 // shards of a silent host move. The state of an actor that is not durable is lost when it leaves memory, and each of
 // its messages is handled at most once.
 //
-// The way of a call. A *turn* is one run of an actor on a thread, for one message or a few.
+// Terms. A *host* is a node that runs actors of a type. A change is *stored* once the log has committed it and this
+// node has applied it. The *budget* is `Actors::stored_bytes`, the limit on the size of the ledger. A *stored message*
+// is one that an actor sends through the ledger, with `ActorContext::send`. A *level* is a cluster level.
+//
+// The path of a call. A *turn* is one run of an actor on a thread, for one message or a few.
 //
 // ```text
 //   handle -> sender --requests--> arrivals -> owner -> shard -> pool -> turn (the user's code)

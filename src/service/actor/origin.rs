@@ -65,7 +65,8 @@ impl Origin {
         Arc::new(Origin { holds, safe_until, first_uses: Mutex::default() })
     }
 
-    /// Notes a call. If this run has made it before, returns the time until which its key is surely held.
+    /// Records a call with an idempotency key. If this run of the handler has made the call before, returns the time
+    /// until which its key is certainly held.
     fn repeatable_until(&self, (name, actor): (&str, &str), key: u128, now: Time) -> Option<Time> {
         let own = self.holds.last().filter(|own| own.timer.is_none() && self.safe_until.is_none())?;
         let call = wide_hash(&[name.as_bytes(), actor.as_bytes(), &key.to_le_bytes()]);
@@ -73,7 +74,7 @@ impl Origin {
         (first < now).then(|| first + Duration::from_secs(60 * u64::from(own.minutes)) + SURELY_HELD)
     }
 
-    /// Returns the handle for the handler's context.
+    /// Returns the handle for `cx.node()`, tagged with the holds so that the calls of spawned tasks carry them too.
     pub(super) fn handle(&self, node: &NodeHandle, message_id: u128, now: Time) -> NodeHandle {
         let until = self.safe_until.into_iter().fold(now + SURELY_HELD, Time::min);
         let tag = (&self.holds, (message_id >> 64) as u64, until.0);

@@ -62,16 +62,17 @@ struct Opening {
 pub(super) struct Owner<A: Actor> {
     limits: Limits,
     shards: Vec<Option<Shard<A>>>,
-    /// For each shard, the highest epoch that this node has ended.
+    /// For each shard, the highest epoch that this node has closed. Later requests for it are answered with `Moved`.
     closed: BTreeMap<u16, u64>,
-    /// The epochs whose handover has not been requested from the log yet.
+    /// The shards and epochs whose `Handover` (timers, receipts and stored messages) has not been requested from the
+    /// log yet.
     unopened: Vec<(u16, u64)>,
     openings: Vec<Opening>,
     drains: BTreeMap<u16, Drain>,
     ready: VecDeque<Address>,
     /// The busy actors of shards that are draining, or not open yet.
     held_back: BTreeMap<u16, Vec<Address>>,
-    /// Actors whose timers wait until the changes up to this time are stored.
+    /// Actors whose next message is a timer, which may run only when all changes staged up to this time are stored.
     unstored: BTreeMap<Time, Vec<Address>>,
     /// Busy actors whose states must be loaded.
     unloaded: Vec<Address>,
@@ -79,7 +80,7 @@ pub(super) struct Owner<A: Actor> {
     postponed: Vec<Address>,
     /// The shards and keys whose handlers of an ended epoch still block a thread.
     still_blocking: Vec<(u16, Arc<str>)>,
-    /// Whether an epoch has ended while it had a turn.
+    /// Whether a shard has closed with a turn in progress, so that the component must drop its suspended handlers.
     has_closed: bool,
     /// The sum of [`Shard::load`].
     load: Load,
@@ -146,7 +147,7 @@ impl<A: Actor> Owner<A> {
         }
     }
 
-    /// Returns the numbers of shards, of live actors, of handled messages and of failed ones.
+    /// Returns the numbers of open shards, of live actors, of handled messages and of failed ones.
     pub(super) fn counts(&self) -> [u64; 4] {
         [
             self.shards.iter().flatten().filter(|it| it.is_open()).count() as u64,
@@ -209,7 +210,7 @@ impl<A: Actor> Owner<A> {
         self.limits.live_bytes.is_some_and(|most| self.load.live_bytes() > most)
     }
 
-    /// Returns whether a command with changes is open.
+    /// Returns whether the commit queue has proposed a command, and still waits for its outcome.
     pub(super) fn is_storing(&self) -> bool {
         self.commit_queue.is_proposing()
     }
@@ -374,7 +375,8 @@ impl<A: Actor> Owner<A> {
         }
     }
 
-    /// Keeps actors whose states could not be read for [`Owner::retry`]. With a cause, their calls are refused.
+    /// Keeps actors whose states could not be read for [`Owner::retry`]. If `why` is given, their waiting calls are
+    /// refused with that reason.
     pub(super) fn load_failed(&mut self, actors: Vec<Address>, why: Option<&str>, now: Time) {
         for (shard, epoch, key) in &actors {
             if let Some(why) = why.filter(|_| self.has(*shard, *epoch)) {
@@ -410,7 +412,7 @@ impl<A: Actor> Owner<A> {
         !self.ready.is_empty() && !self.commit_queue.is_full()
     }
 
-    /// Returns the turns that can begin, while `queued` turns wait for a thread.
+    /// Returns the turns that can begin now. `queued` is the number of earlier turns that still wait for a thread.
     pub(super) fn turns(&mut self, queued: usize, clock: Clock, now: Time) -> VecDeque<Box<Turn<A>>> {
         while let Some(stored) = self.unstored.first_entry().filter(|it| *it.key() < self.commit_queue.stored_until()) {
             self.ready.extend(stored.remove());
@@ -517,7 +519,7 @@ impl<A: Actor> Owner<A> {
         }
     }
 
-    /// Returns whether a move lets an actor begin a turn.
+    /// Returns whether an actor may begin a turn: its shard is not draining, or the drain admits it.
     pub(super) fn admits(&self, shard: u16, key: &str) -> bool {
         let admits = |drain: &Drain| self.shard(shard).is_some_and(|it| drain.admits(it.has_turns(), || it.depth(key)));
         self.drains.get(&shard).is_none_or(admits)
@@ -571,7 +573,7 @@ impl<A: Actor> Owner<A> {
             }
         }
         let next = self.shards.iter().flatten().filter_map(Shard::next_timer).map(|it| it.1).min();
-        // A timer that is still due waits for room.
+        // A timer that is still due has met a limit, such as full mailboxes. Try it again after a pause.
         self.next_timer = next.map(|due| if due <= now { now + TIMER_PAUSE } else { due });
     }
 
@@ -628,7 +630,7 @@ impl<A: Actor> Owner<A> {
         }
     }
 
-    /// Takes the size of the ledger, and evicts the actors that have been idle for `rest_after`.
+    /// Records the polled usage of the ledger, and evicts the actors that have been idle for `rest_after`.
     pub(super) fn apply_usage(&mut self, ledger_bytes: u64, uses_database: bool, has_states: bool, now: Time) {
         (self.uses_database, self.has_states) = (uses_database, has_states);
         let keyed_bytes = || self.shards.iter().flatten().map(|shard| shard.dedup().keyed_bytes()).sum();
@@ -640,7 +642,8 @@ impl<A: Actor> Owner<A> {
         }
     }
 
-    /// Lists the old idempotency keys from time to time. Those that the ledger does not hold go to [`Owner::expire`].
+    /// Lists the idempotency keys whose lifetime is over, at most once in `EXPIRE_EVERY`. The caller passes those that
+    /// have no hold in the ledger to [`Owner::expire`].
     pub(super) fn old_keys(&mut self, now: Time) -> Vec<(u16, ScopedKey)> {
         if now.since(self.expired_at) < EXPIRE_EVERY {
             return Vec::new();
@@ -713,8 +716,8 @@ impl<A: Actor> Owner<A> {
             })
     }
 
-    /// Passes the new changes to the commit queue, which holds their answers back. A change that needs no storing is
-    /// answered at once.
+    /// Passes the new changes to the commit queue, which holds their answers back until they are stored. The answer
+    /// leaves at once if the actor is not durable, or if the message has failed or was refused and changes no timer.
     fn pass_changes(&mut self, now: Time) {
         for mut change in self.changes.drain(..) {
             let is_done = matches!(change.outcome, Outcome::Done(_));

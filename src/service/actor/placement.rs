@@ -1,4 +1,5 @@
-//! Which host owns which shard. This is replicated state, so no rule here may ever change.
+//! Which host owns which shard. This is replicated state, and replicas replay old entries, so no rule here may ever
+//! change.
 //!
 //! A shard moves in two steps. First it gets another destination. Then its owner releases it, or departs. Each new owner
 //! begins an *epoch*, whose number is the log index of that change.
@@ -34,7 +35,7 @@ pub(super) struct Place {
 /// What a host declares about itself, from level 3 on.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Default)]
 pub struct Ability {
-    /// The newest version of states that it reads.
+    /// The newest version of the actor's state that the host can read.
     pub version: u16,
     pub has_store: bool,
 }
@@ -75,7 +76,7 @@ pub(super) struct Placement {
     places: Vec<Place>,
     /// Whether a durable host has ever joined.
     is_durable: bool,
-    /// Unused below level 3, so that those snapshots keep their bytes.
+    /// Empty and not serialised below cluster level 3, so that the snapshots of those levels do not change.
     #[serde(default, skip_serializing_if = "Demands::is_unused")]
     demands: Demands,
 }
@@ -194,7 +195,7 @@ impl Placement {
         self.version = index;
     }
 
-    /// Ends the given epochs of shards.
+    /// Passes each given shard to its destination in a new epoch, unless the given epoch is already over.
     pub(super) fn release(&mut self, epochs: &[(u16, u64)], index: u64) {
         for (shard, epoch) in epochs {
             if let Some(place) = self.places.get_mut(usize::from(*shard)).filter(|place| place.epoch == *epoch) {

@@ -1,7 +1,8 @@
 //! Runs turns on the threads of one type of actors.
 //!
-//! Jobs take turns from one queue, for a millisecond each. While handlers are short, one job runs many turns, which
-//! saves thread switches. When a job takes longer, further jobs start and take the waiting turns.
+//! A *job* is a closure on one of these threads. It pops turns from a shared queue and runs them for about a
+//! millisecond. While handlers are short, one job runs many turns, which saves thread switches. When a job takes
+//! longer, further jobs start and take the waiting turns.
 //!
 //! A turn whose handler awaits something leaves its thread, and is kept in [`Suspended`]. When it is woken, it joins
 //! the end of the same queue. So a handler runs only on the threads of its type, and cannot delay another type.
@@ -29,7 +30,7 @@ pub(super) struct Pool<A: Actor> {
     jobs: Vec<(Token, Time)>,
     /// The number of turns that were submitted and are not collected yet.
     unsettled: usize,
-    /// The last job has spent its time on few turns.
+    /// Whether the last job has used up its time slice on only a few turns. Each waiting turn then asks for a job.
     is_slow: bool,
 }
 
@@ -188,7 +189,7 @@ pub(super) struct Suspended<A: Actor> {
     /// Tells the component that handlers are woken.
     notify: fn(&NodeHandle),
     wakes: Arc<Wakes>,
-    /// By the numbers of their waits, so the oldest comes first.
+    /// The suspended handlers, keyed by `Wait::number`, so the oldest comes first.
     handlers: BTreeMap<u64, Handler<A>>,
     /// The handlers that were woken before their turns came back.
     due: Vec<u64>,
@@ -207,7 +208,7 @@ impl<A: Actor> Suspended<A> {
         Suspended { node, notify, wakes, handlers: BTreeMap::new(), due: Vec::new(), has_task: false }
     }
 
-    /// Keeps a turn whose handler waits, until that is woken.
+    /// Keeps a turn whose handler is suspended, until the handler is woken.
     pub(super) fn add(&mut self, turn: Box<Turn<A>>) {
         let Some(wait) = turn.wait().cloned() else { return };
         self.due.extend(wait.is_woken().then_some(wait.number()));
@@ -260,8 +261,8 @@ impl<A: Actor> Suspended<A> {
     }
 }
 
-/// The waiting handlers end without a result, so their timers stay stored. They are dropped by the task, not here:
-/// their destructors may call the node, which would block the thread that is restarting it.
+/// The waiting handlers end without a result, so their timers stay stored. They are dropped by the task that runs
+/// `Wakes::relay`, not here: their destructors may call the node, which would block the thread that is restarting it.
 impl<A: Actor> Drop for Suspended<A> {
     fn drop(&mut self) {
         self.wakes.close(Box::new(std::mem::take(&mut self.handlers)));

@@ -21,7 +21,7 @@ pub(super) const ATTEMPT: Duration = Duration::from_secs(3);
 /// From this cluster level on, the state machine stores the time of its last command.
 const TIME_LEVEL: u8 = 3;
 
-/// Each command is harmless if it is applied twice.
+/// A command of the registry. Each is idempotent, so a proposal with an unknown outcome can be repeated.
 #[derive(Serialize, Deserialize, Clone)]
 pub enum Command {
     Join {
@@ -51,7 +51,7 @@ pub enum Command {
     Ship(ShippingStep),
     /// As `Store`, with a list of [`WholeWrite`].
     StoreWhole(Bytes),
-    /// Whether the database fails for a host.
+    /// Records whether a host is cut off from its database.
     CutOff(HostId, bool),
 }
 
@@ -90,7 +90,8 @@ impl<A> Deref for Registry<A> {
 pub(super) struct Records {
     placement: Placement,
     ledger: Ledger,
-    /// The time of the last command. Zero below level 3, so that those snapshots keep their bytes.
+    /// The time of the last command. It stays zero below cluster level 3, so that the snapshots of those levels do not
+    /// change.
     #[serde(default, skip_serializing_if = "Duration::is_zero")]
     time: Duration,
 }
@@ -161,7 +162,7 @@ impl Records {
 
     fn ship(&mut self, step: ShippingStep, index: u64, now_ms: u64) {
         let confirmed = self.ledger.shipping().heads().confirmed;
-        // Live actors may have states that the adopted database lacks.
+        // Live actors may have states in memory that the adopted database lacks. New epochs make them all reload.
         if matches!(step, ShippingStep::Adopt(former, head) if former == confirmed && head != former) {
             self.placement.restart(index);
         }
@@ -169,7 +170,8 @@ impl Records {
         self.placement.demand_store(self.ledger.shipping().needs_store(), index);
     }
 
-    /// Returns the shards whose writes come from a former owner, and are not stored.
+    /// Stores the writes that carry their shard's current epoch. Returns the other shards, whose writes are *fenced*:
+    /// they come from an earlier epoch, and are dropped.
     fn write(&mut self, writes: impl IntoIterator<Item = WholeWrite>, now_ms: u64) -> Vec<u16> {
         let mut fenced = Vec::new();
         for (write, holds) in writes {

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// A batch takes runs up to this size, or one larger run.
 const BATCH_BYTES: usize = 256 << 10;
-/// Longer than the usual lease, so that a delivery follows a shard to its next owner.
+/// The timeout of a delivery. It is longer than the usual lease, so that a delivery follows a shard to its next owner.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl<A: Actor> Actors<A> {

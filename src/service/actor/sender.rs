@@ -21,8 +21,8 @@ use std::time::Duration;
 /// Limits of all open calls. Above half of a limit, a tell waits for its outcome.
 const CALLS_MAX: usize = 1 << 16;
 pub(super) const CALL_BYTES_MAX: usize = 64 << 20;
-/// Maximum distance between a lane's oldest open call, its *floor*, and its newest. Owners store all answers above the
-/// floor, so one stuck call must not let them pile up.
+/// Maximum distance between the numbers of a lane's oldest open call, its *floor*, and its newest. The ledger keeps the
+/// receipts of a durable actor's calls from the floor on, so one stuck call must not let them pile up.
 const SPAN_MAX: u64 = 1 << 16;
 
 pub(super) const NO_HOST: &str =
@@ -98,8 +98,9 @@ struct Lane<W> {
     sent: usize,
     /// Whether the lane is in [`Sender::listed`].
     is_listed: bool,
-    /// A repeated call has timed out, and its new owner may not have read the receipts yet. If the floor rose now, the
-    /// receipt could be dropped first, and the queued request would run twice.
+    /// A call that was resent after a move has timed out, but its request may still be queued at the new owner, which
+    /// may not have read the receipts yet. If this node reported a higher floor now, the ledger could drop the call's
+    /// receipt first, and the handler would run twice. So no floor is reported until a call of this lane succeeds.
     needs_receipts: bool,
 }
 
@@ -144,7 +145,7 @@ impl<W> Sender<W> {
         self.lanes.iter().map(|lane| if lane.needs_receipts { 0 } else { lane.calls.floor() })
     }
 
-    /// Returns the answer to a probe of `owner`.
+    /// Returns the echo for a probe from `owner`: the open calls routed to it that may be duplicates. See `arrivals`.
     pub(super) fn echo(&self, owner: Incarnation, now: Time) -> OpenCalls {
         let lanes = (0..).zip(&self.lanes).filter(|(_, lane)| lane.route.is_some_and(|route| route.owner == owner));
         let calls =
@@ -171,8 +172,8 @@ impl<W> Sender<W> {
         (0..self.lanes.len() as u16).for_each(|shard| self.list(shard));
     }
 
-    /// Opens a call. The argument of `waiter` says whether so many calls are open that a tell must wait for its
-    /// outcome.
+    /// Opens a call. `waiter` creates its waiter, and gets `true` if so many calls are open that a tell must wait for
+    /// its outcome (backpressure).
     ///
     /// # Errors
     /// The node or the key has too many open calls. The error is the reason.
@@ -195,8 +196,8 @@ impl<W> Sender<W> {
         // One key may take as many bytes as are still free, so never more than half. A batch of stored messages is
         // exempt, because it also has messages for other keys.
         let has_used_share = *key_bytes > CALL_BYTES_MAX - self.bytes && envelope.extension.kind != RequestKind::Accept;
-        // A tell for a full key waits instead of failing. But any number of tasks can each bring one, so these have a
-        // limit too.
+        // A tell for a key at its mailbox limit waits instead of failing. But any number of tasks can each have one
+        // such tell waiting, so their number has a limit too.
         if has_used_share || is_key_full && (!envelope.is_tell || *for_key >= self.limits.mailbox + 1024) {
             self.refused += 1;
             return Err(texts::busy(format_args!(
@@ -276,7 +277,8 @@ impl<W> Sender<W> {
         true
     }
 
-    /// Keeps a sent call for the next owner, unless it could have two effects.
+    /// Marks a sent call as unsent, so that it goes to the next owner. If the former owner may have handled it and the
+    /// actor is not durable, no receipt could prevent a second run, so the call fails instead.
     fn take_back(&mut self, shard: u16, number: u64, may_be_done: bool, is_durable: bool) {
         let lane = &mut self.lanes[usize::from(shard)];
         let Some(call) = lane.calls.get_mut(number).filter(|call| call.is_sent) else { return };
@@ -291,7 +293,7 @@ impl<W> Sender<W> {
     pub(super) fn receive(&mut self, from: Incarnation, Response { ticket, outcome }: Response) {
         let Ticket { shard, epoch, number } = ticket;
         let Some(lane) = self.lanes.get_mut(usize::from(shard)) else { return };
-        // A former owner may say "refused" about a call that the present owner handles.
+        // Ignore responses from an earlier route: a former owner may refuse a call that the current owner handles.
         let Some(route) = lane.route.as_mut().filter(|route| (route.owner, route.epoch) == (from, epoch)) else {
             return;
         };

@@ -25,14 +25,16 @@ use std::time::Duration;
 /// Maximum number of messages in one turn.
 const TURN_MESSAGES_MAX: usize = 256;
 /// How long an idempotency key is held in addition to its lifetime in the ledger. A retry that is sent in time may wait
-/// in a mailbox for its whole timeout of 10 minutes before its key is looked up. One more minute is for its way.
+/// in a mailbox for its whole timeout of 10 minutes before its key is looked up. One more minute covers its time in
+/// transit.
 const WAITING_MINUTES: u32 = 11;
-/// The longest pause between two attempts of a timer, on the nodes of any release.
+/// The longest pause between two attempts of a timer in any release, because the timer's host may run another one.
 const TIMER_PAUSE_MAX: Duration = Duration::from_secs(3600);
 const NOT_RENEWED: &str = "Repeat it only within `key_life` of its first attempt";
 /// What each entry of a mailbox counts against the limit, in addition to its message.
 const ENTRY_BYTES: usize = 192;
-/// A caller may retry within the life of its idempotency key, and that call may last for this time.
+/// The longest timeout of a call. A caller may retry at the very end of its idempotency key's life, and that retry may
+/// then stay open for this time.
 const CALL_MINUTES: u32 = 10;
 
 /// What the next turn depends on, outside its shard.
@@ -148,7 +150,8 @@ impl MailboxEntry {
         matches!(&self.source, Source::Call((_, head)) if !head.may_be_duplicate())
     }
 
-    /// Returns whether a stored timer or message holds the idempotency key of this call.
+    /// Returns whether this call has an idempotency key and comes, directly or through other handlers, from the handler
+    /// of a timer or a stored message, which holds that key.
     fn has_key_of_timer(&self) -> bool {
         self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some())
             && self.holds.iter().any(|hold| hold.timer.is_some())
@@ -170,7 +173,8 @@ impl MailboxEntry {
         Box::new(UsedKey { key, receipt, holds: self.holds_for(minutes) })
     }
 
-    /// Returns the reasons why the handler of this message may run again, which its own calls inherit.
+    /// Returns the `Origin` for the handler of this message: the holds that say why it may run again. The handler's own
+    /// calls inherit them.
     fn origin<A: Actor>(&self, key_minutes: u32, now: Time) -> Arc<Origin> {
         let holder = hash(A::NAME.as_bytes());
         match &self.source {
@@ -180,8 +184,8 @@ impl MailboxEntry {
             Source::Call((_, head)) => {
                 let minutes = u32::try_from(self.deadline.since(now).as_secs().div_ceil(60)).unwrap_or(u32::MAX);
                 let life = if head.idempotency_key.is_some() { key_minutes + CALL_MINUTES } else { 0 };
-                // An outage of this type stops a key from ageing only while this type holds the key. So this type's
-                // hold must last as long as any inherited one.
+                // A key stops ageing during an outage of this actor type only while this type has a hold on it. So this
+                // type's own hold must last as long as any inherited one.
                 let minutes = self.holds.iter().map(|hold| hold.minutes).fold(minutes.saturating_add(life), u32::max);
                 let grace = self.grace_ms.map_or(SURELY_HELD, |ms| Duration::from_millis(ms.into()));
                 // A retry with an idempotency key looks like a first call, so each such call counts as a possible
@@ -228,7 +232,7 @@ struct Slot<A: Actor> {
 #[derive(Default)]
 struct Mailbox {
     entries: VecDeque<MailboxEntry>,
-    /// So many of the first entries are in the current turn.
+    /// The number of entries, from the front, that the current turn has taken.
     taken: usize,
     /// The size of all entries.
     bytes: usize,
@@ -389,7 +393,8 @@ impl<A: Actor> Shard<A> {
         }
     }
 
-    /// Returns how long the calls that wait for an actor may still be repeated. A stored timer holds its keys by itself.
+    /// Returns how long the calls that wait for an actor may still be repeated. Calls that stem from a timer or a
+    /// stored message do not count, because their keys are held anyway while that is stored.
     pub(super) fn repeatable_for(&self, key: &str) -> Option<Duration> {
         let entries: &VecDeque<MailboxEntry> = &self.actors.get(key)?.mailbox.as_ref()?.entries;
         let minutes = |entry: &MailboxEntry| -> Option<u32> {
@@ -428,10 +433,12 @@ impl<A: Actor> Shard<A> {
                 return Next::Nothing;
             };
             let Some(mailbox) = &mut slot.mailbox else { return Next::Nothing };
-            // A timer frees its space only after its calls have succeeded. So these calls always get space for their
-            // keys, and may fill the budget twice with states.
+            // A calling timer leaves the ledger, and frees its space, only after its handler's calls have succeeded. So
+            // such a call is never refused for lack of space for its idempotency key, and may store states up to twice
+            // the budget.
             let is_of_timer = mailbox.entries.front().is_some_and(MailboxEntry::has_key_of_timer);
-            // Stored messages may also fill it twice, so that actors which send to each other in a cycle can drain.
+            // The handlers of stored messages may also use twice the budget, so that actors which send to each other in
+            // a cycle can work off their messages.
             let is_stored = mailbox.entries.front().is_some_and(|it| it.kind == InputKind::Stored);
             let is_twice_full = stored_bytes > self.limits.stored_bytes.saturating_mul(2);
             let is_full =
@@ -475,8 +482,9 @@ impl<A: Actor> Shard<A> {
                     let change = self.change(&key, None, Outcome::Done(Bytes::new()));
                     return Next::Store(Box::new(Change { timers, ..change }));
                 }
-                // The checks above depend on the results of earlier entries, so only the first entry of a turn may need
-                // them. Above the budget, a turn has one entry, because that check needs the actor's current timers.
+                // The checks above (duplicates, timers) depend on the results of earlier entries, so only plain calls
+                // may follow the first entry of a turn. Above the budget, a turn has only one entry, because the budget
+                // check needs the actor's current timers.
                 let more = if stored_bytes > self.limits.stored_bytes { 0 } else { TURN_MESSAGES_MAX - 1 };
                 let plain = mailbox.entries.iter().skip(1).take(more).take_while(|it| it.is_plain());
                 let sizes = || self.timers.of(&key).map(|(name, timer)| (name.clone(), timer.message.len())).collect();
@@ -485,7 +493,9 @@ impl<A: Actor> Shard<A> {
                     // it.
                     let is_timer = entry.kind == InputKind::Timer;
                     let own_bytes = if is_stored { MESSAGE_BYTES + key.len() + entry.message.len() } else { 0 };
-                    // If stored messages alone fill the budget, only their handlers can make room.
+                    // With a database, an old state may not be in the log, so replacing it counts as freeing nothing,
+                    // and the message must wait for a shipment. But if the log has no states to ship, only the handlers
+                    // of stored messages can make room, so these are exempt.
                     let frees_no_state = uses_database && (has_states || !is_stored);
                     let over = || Box::new(OverBudget { timers: sizes(), own_bytes, frees_no_state });
                     let may_send = !(is_timer && is_twice_full);
@@ -506,12 +516,13 @@ impl<A: Actor> Shard<A> {
             self.mail_bytes -= entry.bytes();
             let Some(outcome) = outcome else { continue };
             let mut change = self.change(&key, entry.caller(), outcome);
-            // The call is a duplicate from another run of its handler. That run may fail too, so the holds of its key
-            // begin again.
+            // The call is a duplicate, made by another run of the calling handler. That run may fail and be repeated
+            // too, so renew the holds of the idempotency key.
             if matches!(change.outcome, Outcome::Done(_))
                 && let Some(scoped) = entry.scoped_key(&key).filter(|_| !entry.holds.is_empty())
             {
-                // No ledger holds the keys of an actor that is not durable, so they must outlast a failing timer's pause.
+                // An actor that is not durable keeps its idempotency keys only in memory, without holds. If the caller
+                // is a timer, the key must outlast the pause before that timer's next attempt.
                 let must_last = !self.limits.is_durable && entry.has_key_of_timer();
                 let from = if must_last { now + TIMER_PAUSE_MAX } else { now };
                 change.keyed = self.dedup.renew(scoped, from).map(|receipt| entry.used_key(scoped, receipt, 0));
@@ -562,7 +573,7 @@ impl<A: Actor> Shard<A> {
                 }
                 (Source::Timer { name, .. }, _) => change.timers.push((name.clone(), None)),
                 (Source::Stored { .. }, outcome @ (Outcome::Refused(why) | Outcome::Failed(why))) => {
-                    // The turn has logged the failure of a handler.
+                    // Log only a refusal: `Turn::fail` has already logged the failure of a handler.
                     if matches!(outcome, Outcome::Refused(_)) {
                         log::warn!(target: LOG, "a stored message for the actor {} {key:?} has failed: {why}", A::NAME);
                     }
@@ -575,7 +586,8 @@ impl<A: Actor> Shard<A> {
                 (Source::Call(_), Outcome::Done(_)) => {
                     if let Some((scoped, receipt)) = entry.scoped_key(key).zip(receipt.map(|it| *it)) {
                         let minutes = WAITING_MINUTES + self.limits.key_minutes - KEY_MINUTES;
-                        // No ledger holds the keys of an actor that is not durable.
+                        // An actor that is not durable has no holds in the ledger, so extend the key's life in memory
+                        // by the same time instead.
                         let unheld = if self.limits.is_durable { 0 } else { u64::from(minutes) };
                         self.dedup.keep(scoped, receipt.clone(), now + Duration::from_secs(60 * unheld));
                         let mut used = entry.used_key(scoped, receipt, minutes);
@@ -620,8 +632,8 @@ impl<A: Actor> Shard<A> {
             // After a restore from a backup, that handler runs again, perhaps with other messages or in another order.
             // Equal messages must get equal ids then, so the id does not depend on the number.
             Some(repeats) => wide_hash(&[&cause, &repeats.to_le_bytes()]),
-            // Neither part is unique by itself: a restored backup repeats numbers, and a caller may reuse an
-            // idempotency key.
+            // Hash both the cause and the message's number, because neither is unique by itself: a restored backup
+            // repeats numbers, and a caller may reuse an idempotency key.
             None => wide_hash(&[
                 &cause,
                 [u64::from(self.number), self.epoch, self.sent].map(u64::to_le_bytes).as_flattened(),
@@ -643,7 +655,8 @@ impl<A: Actor> Shard<A> {
         is_busy
     }
 
-    /// Evicts the idle actors that were last used before `before`.
+    /// Evicts the idle actors that were last used before `before`. An actor that is not durable stays while it has a
+    /// timer.
     pub(super) fn rest(&mut self, before: Time) {
         let keeps_timer = |key: &Arc<str>| !self.limits.is_durable && self.timers.of(key).next().is_some();
         let rested =
@@ -673,14 +686,15 @@ impl<A: Actor> Shard<A> {
 }
 
 impl<A: Actor> Slot<A> {
-    /// Takes a state, and keeps the sum of the sizes.
+    /// Puts `state` into the slot, and updates `sum`, the total size of the shard's states.
     fn keep(&mut self, state: State<A>, sum: &mut usize) {
         *sum = *sum + state.bytes() - self.bytes as usize;
         (self.bytes, self.state) = (state.bytes() as u32, Some(state));
     }
 }
 
-/// Turns that are still running stop at their next message or wait, also when the node restarts.
+/// Ends the shard's lease, so that turns which are still running stop at their next message or `await`. As a
+/// destructor, this also runs when the node restarts.
 impl<A: Actor> Drop for Shard<A> {
     fn drop(&mut self) {
         self.shard_lease.iter().for_each(|shard_lease| shard_lease.end());

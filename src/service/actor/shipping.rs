@@ -62,19 +62,19 @@ pub(super) enum Phase {
     Returned,
 }
 
-/// Each step is harmless if it is applied twice.
+/// A command of the write-behind. Each is harmless if it is applied twice, so any node may propose or repeat it.
 #[derive(Serialize, Deserialize, Clone)]
 pub enum ShippingStep {
     /// Begins to use a new database.
     Attach,
     Pack,
     Confirm(Head),
-    /// Moves the states to the ledger, or back to the database.
+    /// `Return` begins to move the states from the database to the ledger. `Resume` ends or undoes that move.
     Return,
     Resume,
     /// Imports the page of states after a key, which was read at this head. An empty page is the last one.
     Import(Head, String, Vec<(String, Bytes)>),
-    /// The database stays as it is for this time, so that its backup fits one of the cluster.
+    /// Packs no shipment and imports nothing for this time, so that a backup of the database fits one of the cluster.
     Pause(Duration),
     /// An operator accepts a database. The fields are the log's confirmed head, and the database's head.
     Adopt(Head, Head),
@@ -105,9 +105,10 @@ pub(super) struct Shipping {
     phase: Phase,
     confirmed: Head,
     open: Option<Shipment>,
-    /// The time of the last step that has found no open shipment.
+    /// When the open shipment was packed. Each step sets this while no shipment is open, so it has no meaning then.
     packed_ms: u64,
-    /// In the time of the state machine. The first step after it makes it zero.
+    /// When the pause ends, in the time of the state machine, or zero. The first step after that time resets it to
+    /// zero.
     paused_until_ms: u64,
     /// The earliest acceptable timeline. A former primary may still have the right head, but must get no shipment.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -33,7 +33,7 @@ pub(super) const OLDER: &str = "the database lacks states that it has confirmed:
     commits in a failover. Use the newest copy, or see `nodewright actors adopt --help`";
 pub(super) const NEWER: &str = "the database has states that this cluster's log does not know: the nodes have older \
     disks, or this is another database. Use the newest disks, or see `nodewright actors adopt --help`";
-/// Numbers cannot tell which side is older, because an adoption may lower them.
+/// This text does not say which side is older: an adoption may lower the shipment numbers, so they cannot tell.
 pub(super) const HAS_LEFT: &str = "the states are back in the log, but the database has another history of these actors. If it is \
     outdated, remove `Actors::store`, or give these actors an empty one and adopt that. If the nodes have older disks, use \
     the newest ones, or keep only the database's states with `nodewright actors adopt --anyway` on new folders";
@@ -45,7 +45,7 @@ type Proposed = Result<Committed<Result<Vec<u16>, String>>, CallError>;
 
 /// The states of one type of actors, for one piece of work with a deadline.
 ///
-/// Only two calls depend on the type, so programs compile the work with the database once.
+/// Only the function pointers `read` and `propose` depend on the actor type, so the database code is compiled once.
 #[derive(Clone)]
 pub(super) struct States {
     pub(super) node: NodeHandle,
@@ -112,7 +112,8 @@ impl States {
         Ok(seen.expect("a read succeeds only after its closure has run"))
     }
 
-    /// Reads the newest ledger of durable actors.
+    /// Reads the registry with `consistency`. Fails if the actors are not durable, or if the log has never used the
+    /// database and that already has states.
     pub(super) async fn read_durable<T: Send + 'static>(
         &self,
         consistency: Consistency,
@@ -191,12 +192,13 @@ impl States {
         done.output.map(drop).map_err(CallError::Refused)
     }
 
-    /// Makes `timeline` the earliest one that this type uses, in place of `seen`.
+    /// Records `timeline` in the log as the earliest acceptable one for this type, if the log still has `seen`.
     pub(super) async fn follow(&self, seen: Option<Timeline>, timeline: Timeline) -> Result<(), CallError> {
         if seen == Some(timeline) { Ok(()) } else { self.propose(ShippingStep::Follow(seen, timeline)).await }
     }
 
-    /// Runs a query on a server that is no former primary. Another type may have met the promoted server first.
+    /// Runs a query, and refuses a former primary. Another actor type that shares the store may have met the promoted
+    /// server first; its later timeline is then recorded for this type too.
     pub(super) async fn query_current(&self, query: Query, seen: Heads) -> Result<Rows, Failure> {
         let shared = self.store.as_ref().and_then(Store::timeline);
         let later = shared.filter(|shared| seen.timeline.is_some_and(|own| own.is_before(*shared)));
@@ -256,7 +258,8 @@ impl States {
         Ok((head.cleared <= seen.confirmed.number || seen.has(head)).then_some(answer))
     }
 
-    /// Returns the states of a prefix of `keys`, which has at least one key.
+    /// Returns the states of the first keys, in their order. The database limits the size of an answer, so the result
+    /// may be shorter than `keys`, but it covers at least one key.
     pub(super) async fn load(
         &self,
         keys: Vec<String>,

@@ -117,8 +117,8 @@ pub enum StoreOrder {
     ///
     /// A restored table is used only after a count of its states. A standby needs no count.
     Adopt,
-    /// The same although the database does not fit. Its states may be older or newer than the timers, the stored
-    /// messages and the other states.
+    /// As `Adopt`, even if the database does not fit the log. Its states may be older or newer than the timers, the
+    /// stored messages and the other states.
     ///
     /// If the database is ahead of the log, the order is refused while the log has another state, or a deletion, for any
     /// row. The error names these rows. Start the nodes with their newest disks or with new folders to keep the rows,

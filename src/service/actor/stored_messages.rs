@@ -44,7 +44,7 @@ impl StoredMessages {
         (waiting + self.outbox.waiting(), parked)
     }
 
-    /// Returns `None` if there are none.
+    /// Returns the receivers that are full, or `None` if there are none.
     pub(super) fn full_receivers(&self) -> Option<FullReceivers> {
         let full = BTreeSet::from_iter(self.outbox.full_keys().cloned());
         (!full.is_empty()).then(|| Arc::new(full))
@@ -144,8 +144,8 @@ impl StoredMessages {
         if !self.inbox.has_room(shard, &batch, stored_bytes) {
             return Err("the receivers are behind with their stored messages");
         }
-        // Handlers may fill the budget twice. A type that sends to itself must be able to receive beyond that, or its
-        // outbox could never drain.
+        // Handlers may store up to twice the budget. A type that sends to itself must be able to receive beyond that,
+        // or its outbox could never drain. So batches are accepted up to three times the budget.
         if stored_bytes > self.limits.stored_bytes.saturating_mul(3) {
             return Err("the receivers have used their budget: raise `Actors::stored_bytes`, or drop parked messages");
         }

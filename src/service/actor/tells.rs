@@ -36,7 +36,7 @@ pub(super) struct Unflushed(Arc<Marks>);
 #[derive(Default)]
 struct Marks {
     begun: AtomicU64,
-    /// The highest tell that may be open or may have failed.
+    /// The highest serial number of a tell that may be open or may have failed.
     doubtful: AtomicU64,
     /// The caller of a flush has got an error for the tells up to this one.
     reported: AtomicU64,
@@ -49,7 +49,7 @@ pub(super) struct ThreadFailures(Arc<Mutex<Vec<OwnFailure>>>);
 type OwnFailure = (Weak<Marks>, CallError);
 
 impl ThreadFailures {
-    /// Returns `None` while the thread ends.
+    /// Returns the failures of the current thread, or `None` while its thread-locals are being destroyed.
     pub(super) fn of_this_thread() -> Option<Self> {
         thread_local!(static OWN: ThreadFailures = ThreadFailures::default());
         OWN.try_with(ThreadFailures::clone).ok()

@@ -201,7 +201,8 @@ impl Timers {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Clock {
     pub(super) machine: Duration,
-    /// The time of this node's last command. No later owner starts before it, whatever the wall clocks say.
+    /// The state machine's time at this node's last command. That time never goes back, so no later owner starts at an
+    /// earlier one, whatever the wall clocks say.
     pub(super) logged: Duration,
     pub(super) proposed_at: Time,
     pub(super) decided_at: Time,

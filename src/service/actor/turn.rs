@@ -52,7 +52,8 @@ pub(super) enum State<A: Actor> {
     /// The next message starts the actor.
     #[default]
     New,
-    /// The box keeps this enum small: a node has a million of them.
+    /// The encoded state, which the next message decodes. The box keeps this enum small: a node may have a million of
+    /// them.
     Stored(Box<Bytes>),
     Live {
         actor: Contained<A>,
@@ -251,7 +252,7 @@ impl<A: Actor> Turn<A> {
         }
     }
 
-    /// Lets the handlers of calls and timers fail if they send a stored message to one of these actors.
+    /// Sets the receivers that are full. The handler of a call or a timer fails if it sends a stored message to one.
     pub(super) fn avoid(&mut self, full_receivers: Option<FullReceivers>) {
         self.full_receivers = full_receivers;
     }
@@ -264,7 +265,7 @@ impl<A: Actor> Turn<A> {
         (self.active(start), self.key.clone(), self.shard_lease.clone())
     }
 
-    /// A turn that has waited keeps the start of its wait.
+    /// Describes this turn for a drain. If its handler has been suspended, the start of that wait replaces `start`.
     pub(super) fn active(&self, start: Time) -> ActiveTurn {
         let start: Time = self.wait.as_ref().map_or(start, |wait| wait.start());
         ActiveTurn { shard: self.shard, start, depth: self.depth }
@@ -283,8 +284,8 @@ impl<A: Actor> Turn<A> {
         self.handled.iter().any(|it| matches!(it.outcome, Outcome::Failed(_)))
     }
 
-    /// Marks the failure of a timer or a stored message as [`Cause::Blocked`] if the runtime `has_ended`.
-    /// Returns whether it has done so.
+    /// A handler that fails because the Tokio runtime `has_ended` is not at fault, and its timer or stored message must
+    /// not be parked. So this marks such a failure as [`Cause::Blocked`]. Returns whether it has done so.
     pub(super) fn excuse_failure(&mut self, has_ended: impl FnOnce() -> bool) -> bool {
         // The failure of a start function is a refusal.
         let is_failure = |it: &&mut Handled| -> bool { matches!(it.outcome, Outcome::Failed(_) | Outcome::Refused(_)) };
@@ -414,7 +415,8 @@ impl<A: Actor> Turn<A> {
             (State::Live { .. }, _) => {}
             (State::Stored(bytes), Some(codec)) => {
                 let actor = codec.decode(bytes, settings)?;
-                // A migration, or a default that the decoder has filled in, then counts as a change.
+                // If the loaded bytes are the baseline for detecting a change, then a migration, or a default that the
+                // decoder has filled in, counts as one and is stored. Otherwise the baseline is encoded below.
                 let is_migrated = split_version(bytes).0 != settings.limits.version;
                 self.saved = (settings.limits.stores_first_state || is_migrated).then(|| Bytes::clone(bytes));
                 self.state = State::Live { actor, is_stored: true };
@@ -440,7 +442,8 @@ impl<A: Actor> Turn<A> {
             let answer = actor.handle(message, &mut cx).await;
             (actor, cx, answer)
         });
-        // Two actors with backlogs for each other would wait for ever, so the handler of a stored message may always send.
+        // Two actors that are both full and send to each other would deadlock. So the handler of a stored message may
+        // send even to a full receiver.
         let full_receivers = self.full_receivers.clone().filter(|_| input.kind != InputKind::Stored);
         let Input { wants_answer, origin, over_budget, may_send, .. } = input;
         Ok(Running {
@@ -579,7 +582,7 @@ impl<A: Actor> Turn<A> {
         Ok(Handled { state, forgets, timers, sent, receipt, ..Outcome::Done(answer).into() })
     }
 
-    /// Checks a message that the handler has sent.
+    /// Validates a stored message that the handler has sent, and gives it its provisional id.
     fn address(
         &self,
         settings: &Actors<A>,
@@ -613,7 +616,8 @@ impl<A: Actor> Turn<A> {
         Ok((to_type, StoredMessage { id, from: self.key.to_string(), to, body }))
     }
 
-    /// Returns to the state before the message, as far as it is stored.
+    /// Records a failed message, and rolls the actor back to its state before that message. If that state is not
+    /// stored, the next message starts a new actor.
     fn fail(&mut self, Failure { why, cause }: Failure, is_stored: bool) {
         self.state = self.saved.take().filter(|_| is_stored).map_or(State::New, |it| State::Stored(Box::new(it)));
         let then = if is_stored { "its stored state" } else { "its first state" };
@@ -638,7 +642,7 @@ fn decode_message<A: Actor>(settings: &Actors<A>, input: &Input) -> Result<A::Me
     })
 }
 
-/// A panic in a destructor would end the job, and lose its turn.
+/// Drops a handler and catches a panic of its destructors, which would otherwise end the job and lose the turn.
 fn drop_handler<A: Actor>(running: Running<A>) {
     let _ = catch_unwind(AssertUnwindSafe(|| drop(running)));
 }

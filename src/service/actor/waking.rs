@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// The wait of one handler, from its first `await` to its end.
+/// The wait of one handler, from the first poll that returns `Pending` to the handler's end.
 pub(super) struct Wait {
     number: u64,
     start: Time,

@@ -18,10 +18,12 @@ const BATCH_BYTES: usize = 128 << 10;
 
 #[derive(Serialize, Deserialize, Clone, Copy)]
 pub enum Batch {
-    /// The requests of level 2, which no host serves any more. The variant keeps the numbers of the others.
+    /// The requests of cluster level 2, which no host serves any more. The variant stays so that the later variants
+    /// keep their numbers in the encoding.
     Requests,
     Responses,
-    /// Each record has a [`RequestHead`], a key, a message and a [`RequestExtension`]. Their sender answers a probe.
+    /// Requests in the current format; "held" refers to the holds that they carry. Each record has a [`RequestHead`], a
+    /// key, a message and a [`RequestExtension`]. A node that sends this variant also answers a `Probe`.
     HeldRequests,
     /// Asks a sender for an echo. It has no body.
     Probe,
@@ -86,8 +88,8 @@ pub struct RequestExtension {
     pub kind: RequestKind,
     /// An ask inherits these from the handlers that have led to it.
     pub holds: Vec<Hold>,
-    /// For how long after the call's deadline the keys from other runs of those handlers are certainly held. `None` if
-    /// there is no such limit.
+    /// The calling handlers may have run before, and used the same idempotency keys. This is how long after the call's
+    /// deadline those keys are certainly still held. `None` if there is no such limit.
     pub grace_ms: Option<u32>,
 }
 
@@ -103,7 +105,8 @@ pub enum Outcome {
     Done(Bytes),
     /// The handler has not run.
     Refused(String),
-    /// The handler has run, at least in part.
+    /// The handler may have run, at least in part. Also used when an earlier call with the same idempotency key is
+    /// done, but its answer cannot be returned.
     Failed(String),
     /// This node takes no more requests of the shard in that epoch.
     Moved { may_be_done: bool },
@@ -115,7 +118,8 @@ impl Outcome {
         Outcome::Done(Bytes::from_static(if is_found { &[1] } else { &[0] }))
     }
 
-    /// As [`Outcome::found`], followed by a record for each key with an [allowance](super::inbox). Version 0.3 ignores these.
+    /// As [`Outcome::found`], followed by a record for each key with an [allowance](super::inbox). Nodes of version 0.3
+    /// ignore these records.
     pub(super) fn accepted(is_found: bool, allowances: &BTreeMap<String, u64>) -> Self {
         let mut answer = vec![u8::from(is_found)];
         for allowance in allowances {

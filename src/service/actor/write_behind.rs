@@ -49,7 +49,7 @@ pub(super) async fn advance(states: &States) -> Result<bool, Failure> {
             states.propose(ShippingStep::Pack).await?;
             return ship(states).await;
         }
-        // The rest of the budget is for the calls.
+        // Imports stop at three quarters of the budget, so that the rest stays free for calls.
         Phase::Returning(_) if !has_room(states, bytes) => {
             return Err(Failure { kind: FailureKind::LogFull, ..Failure::permanent(NO_ROOM) });
         }
@@ -183,11 +183,12 @@ enum Misfit {
     },
 }
 
-/// Gives the database to this cluster.
+/// Binds the database to this cluster, and makes the log adopt its head if necessary.
 async fn bind(states: &States, misfit: Misfit) -> Result<(), CallError> {
     let look = |it: &Records| (it.ledger().shipping().is_unused(), it.ledger().shipping().heads());
     let ((is_unused, seen), cluster) = (states.read(Consistency::Linearizable, look).await?, states.cluster().await?);
-    // This query also accepts a former primary. If that fits the log, it has lost nothing.
+    // This query skips the timeline check, so it also accepts a former primary. If that server's head fits the log, it
+    // has lost no shipment.
     let Rows { binding: found, timeline, .. } = states.query(Query::Load(Vec::new())).await?;
     // A table without a binding gets a fresh stamp. With the default head, the hosts would take it for an empty table,
     // and live actors would not restart.
