@@ -5,7 +5,7 @@
 //! 1. Above the limit, the replica asks all replicas to hold back new broadcasts, until half of it is left.
 //!    Commands go on, and the replica keeps applying them.
 //! 2. At four times, the replica stops applying. This happens while it catches up, or beside nodes of the release
-//!    c7e58cf, which hold nothing.
+//!    c7e58cf, which never hold back their broadcasts.
 //! 3. Once the unapplied entries reach twice the limit, the replica takes no more entries. Heartbeats and votes go
 //!    on, so this causes no election. A follower gets the entries later, or a snapshot if the leader has dropped them.
 

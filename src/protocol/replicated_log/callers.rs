@@ -74,7 +74,8 @@ impl Callers {
         }
     }
 
-    /// Answers the proposals whose deadline has passed while they waited for a higher level, because of `why`.
+    /// Fails the proposals whose deadline has passed while writes wait for a higher cluster level. Those that were
+    /// never sent are refused with the reason `why`; the others time out.
     pub(super) fn expire_held_writes(&mut self, why: &str, cx: &mut Context<'_, impl Host>) {
         for (reply, timeout, not_done) in self.proposals.overdue(cx.now()) {
             reply.send(Err(if not_done { CallError::Refused(why.into()) } else { CallError::TimedOut(timeout) }), cx);

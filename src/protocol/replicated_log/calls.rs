@@ -11,9 +11,10 @@ use std::sync::Arc;
 pub struct Propose {
     /// Channel of the state machine.
     pub channel: Kind,
-    /// The command; at most 1 MiB with its header.
+    /// The command; at most 1 MiB, including a fencing token in front of it. The header of the log entry does not
+    /// count.
     pub command: Bytes,
-    /// Idempotency key. Repeating the request with the same key, through any node, does it once.
+    /// Idempotency key. A request that is retried with the same key, through any node, takes effect at most once.
     pub key: Option<RequestKey>,
 }
 
@@ -21,7 +22,7 @@ pub struct Propose {
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct ProposeDated {
-    /// About the size of the command.
+    /// The approximate size of the command, which counts against the queue's limit while the call waits for the time.
     pub bytes: u64,
     /// Builds the proposal from the time in milliseconds since 1970.
     pub make: Arc<dyn Fn(u64) -> Propose + Send + Sync>,
@@ -78,7 +79,7 @@ pub struct TransferLeadership {
     pub to: NodeId,
 }
 
-/// Reads or changes the cluster level and the limits. Each answer shows them afterwards.
+/// Reads or changes the cluster level and the limits. The reply shows the level and the limits after the request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum LevelRequest {
     /// Is answered at once, from this replica's state.
@@ -105,13 +106,14 @@ pub struct ReadStatus;
 #[derive(Clone, Copy, Debug)]
 pub struct ReadNames;
 
-/// Lists the channels of the machines that have got a command, each with whether it has data that a user has written.
-/// Broadcasts count for the log's own name.
+/// Lists the channel of each state machine that has applied a command, and whether that machine holds user data. If the
+/// log has carried broadcasts, they are listed as user data under the log's own component name.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadChannels;
 
-/// Asks whether no other reachable node runs a service. The argument names one of that service's limits, because hellos
-/// list them. The answer is false if that is unknown.
+/// Asks whether this is the only reachable node that runs a given service. The peers' hellos list the names of limits,
+/// not of services, so the argument is the name of one of the service's limits. The reply is false if the replica
+/// cannot tell.
 #[derive(Clone, Copy, Debug)]
 pub struct RunsAlone(pub &'static str);
 

@@ -577,7 +577,9 @@ impl ReplicatedLog {
         }
     }
 
-    /// Queues a proposal. `has_caught_up` tells whether the level is known to be the newest.
+    /// Queues a proposal. If its command needs a higher cluster level than this replica knows, the replica may only be
+    /// lagging, so it does a linearizable read and tries again with `has_caught_up` set. Only then is the command
+    /// refused.
     fn propose(&mut self, propose: Propose, has_caught_up: bool, reply: Reply<Propose>, cx: Cx<'_, '_>) {
         let level = match &self.phase {
             Phase::Disabled { why, .. } => return reply.send(Err(disabled(why)), cx),
@@ -609,7 +611,7 @@ impl ReplicatedLog {
 
     /// Returns the level that a proposal needs, or why no level accepts it.
     fn check(&self, Propose { channel, command, .. }: &Propose) -> Result<u8, String> {
-        // Once it is committed, such a command would stop every replica.
+        // Refuse a command that cannot be decoded: once committed, it would stop every replica.
         const UNDECODABLE: &str = "the state machine cannot decode the command";
         let (_, channel, body) = fence::unwrap(*channel, command).ok_or(UNDECODABLE)?;
         let level = match self.checkers.get(&channel) {

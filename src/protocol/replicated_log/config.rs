@@ -25,7 +25,7 @@ pub struct Config {
     /// Duration of an engine tick. Default: 25 ms. An election starts after 20 to 60 ticks
     /// without a leader. The leader sends a heartbeat every 4 ticks.
     pub tick: Duration,
-    /// Bytes of proposals that wait here before more are refused: 16 MiB.
+    /// Maximum bytes of this node's commands that wait for their outcome. Further ones are refused. Default: 16 MiB.
     pub proposed_bytes_max: u64,
     /// Bytes delivered and not yet handled, above which all nodes hold their broadcasts: 8 MiB.
     pub unhandled_bytes_max: u64,
@@ -40,7 +40,7 @@ pub struct Config {
     /// Whether a service keeps data of its own on the members. The leader then only publishes
     /// [`MembersOverdue`](super::MembersOverdue), and the service removes them.
     pub asks_before_forgetting: bool,
-    /// The name that this node shares with the nodes that may fail together with it.
+    /// This node's failure domain, such as a rack: a name that it shares with the nodes that may fail together with it.
     pub zone: Option<String>,
     /// The id of the only group that the replica may belong to. With an id, it never founds a new group.
     pub cluster: Option<u64>,

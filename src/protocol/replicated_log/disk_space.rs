@@ -89,8 +89,8 @@ pub(super) struct Indexes {
 ///                                           +------ new entries -------+
 /// ```
 ///
-/// A compaction leaves one snapshot and one small segment. It gets the reserve except for a *floor*, which is released
-/// only for writes of the log.
+/// A compaction leaves one snapshot and one small segment. The reserve is released for the compaction, except for a
+/// *floor* of an eighth of a segment, which is released only for writes of the log.
 pub(super) struct DiskReserve {
     segment_bytes: u64,
     stage: ReserveStage,
@@ -364,7 +364,8 @@ pub(super) struct InterruptedCompaction {
 }
 
 impl InterruptedCompaction {
-    /// Writes the name of the snapshot `index` anew, unless that was done.
+    /// Makes the directory entry of the snapshot `index` durable by renaming the file and renaming it back, unless that
+    /// was done already.
     pub(super) fn renew(&mut self, index: u64, cx: &mut Context<'_, impl Host>) {
         if self.steps.is_some() || index == 0 || index == self.index && !self.was_refused {
             return;

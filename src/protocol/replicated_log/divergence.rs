@@ -83,7 +83,7 @@ impl Histories {
         if self.skips_round || self.reported.replace(now) == Some(now) {
             return;
         }
-        // A replica that lags may not know yet that its leader votes.
+        // Never count the leader as a learner: a replica that lags may not have applied the leader's promotion yet.
         let is_learner = |id: u64| state.members.contains_key(&id) && !state.conf.votes(id) && id != engine.leader();
         for replica in peers.replicas().filter(|replica| !is_learner(me) || !is_learner(*replica)) {
             peers.tell_position(replica, now, state, cx);
@@ -210,7 +210,8 @@ const HASHES_MAX: usize = 16;
 #[derive(Default)]
 pub(super) struct StateHashes {
     hashes: BTreeMap<u64, BTreeMap<u64, u64>>,
-    /// Whether two hashes for one index have ever differed. Until then, each flush saves the search.
+    /// Whether two hashes for one index have ever differed. Until then, `diverged` returns at once, which spares each
+    /// flush a search.
     have_differed: bool,
 }
 

@@ -71,7 +71,7 @@ pub(super) struct Engine {
     seed: u64,
     /// The ticks since this replica became the leader.
     led_ticks: usize,
-    /// The term and the index of this replica's last answer that has accepted entries.
+    /// The term and the index of this replica's last successful append response, to detect a repeated one.
     accepted: (u64, u64),
     quorum_probe: QuorumProbe,
 }
@@ -175,8 +175,8 @@ impl Engine {
 
     /// Returns whether this is a request for a read index whose sender and this leader are a majority.
     ///
-    /// The sender has sent it after its read began, and only to the leader of its own term. So it says as much as the answer
-    /// to a heartbeat: neither replica had voted in a later term when the read began.
+    /// The sender has sent it after its read began, and only to the leader of its own term. So the request proves as
+    /// much as a heartbeat response: neither replica had voted in a later term when the read began.
     fn confirms_itself(&self, message: &Message) -> bool {
         let raft = &self.raw.raft;
         message.get_msg_type() == MessageType::MsgReadIndex
@@ -184,8 +184,9 @@ impl Engine {
             && raft.prs().has_quorum(&[raft.id, message.from].into_iter().collect())
     }
 
-    /// Drops the answer to an append that has only raised the commit index, if the leader has got the same answer before.
-    /// A leader that waits for an answer asks again, and then brings no new commit index.
+    /// Drops the response to an empty append that has only raised the commit index, if this replica has sent the same
+    /// response before. A leader that still needs the response sends another append. That one does not raise the commit
+    /// index, so it is answered.
     fn drop_repeated_answer(&mut self, has_only_committed: bool) {
         let accepts = |answer: &&Message| answer.get_msg_type() == MessageType::MsgAppendResponse && !answer.reject;
         let Some(answer) = self.raw.raft.msgs.last().filter(accepts) else { return };
@@ -231,7 +232,7 @@ impl Engine {
         Ok(GroupConfig::of(&conf))
     }
 
-    /// Whether a change of the membership is under way.
+    /// Whether a membership change or a leadership transfer is under way.
     pub(super) fn is_changing(&self) -> bool {
         self.raw.raft.has_pending_conf() || self.is_transferring()
     }
@@ -311,7 +312,7 @@ impl Engine {
         self.raw.mut_store().compact(newest, index);
     }
 
-    /// Drops the oldest cached entries up to `applied`, as long as `bytes` stay.
+    /// Drops the oldest cached entries up to `applied`, but leaves at least `bytes` in the cache.
     pub(super) fn trim(&mut self, bytes: u64, applied: u64) {
         self.raw.mut_store().trim(bytes, applied);
     }
@@ -378,7 +379,7 @@ impl Engine {
         self.raw.raft.raft_log.last_index()
     }
 
-    /// How far a replica's log agrees with the leader's, at the leader.
+    /// Returns the match index of the replica `id`: how far its log agrees with the leader's. Only a leader tracks it.
     pub(super) fn matched(&self, id: u64) -> Option<u64> {
         self.raw.raft.prs().get(id).map(|progress| progress.matched)
     }
@@ -425,7 +426,8 @@ fn broken(error: raft::Error) -> Fault {
 const MESSAGE_BYTES: u64 = 256 << 10;
 /// Maximum number of messages with entries in flight to one follower.
 const INFLIGHT_MAX: usize = 64;
-/// The same for large messages. A follower starts with this window.
+/// The smallest limit on messages in flight to one follower, which applies to large messages. A follower starts with
+/// this window.
 const INFLIGHT_MIN: usize = 8;
 /// The bytes in flight at which the window aims.
 const WINDOW_BYTES: usize = 8 << 20;
@@ -439,7 +441,7 @@ const WINDOW_BYTES: usize = 8 << 20;
 pub(super) struct Paused {
     follower: u64,
     progress: Progress,
-    /// The messages that the engine had made before.
+    /// The length of the engine's outgoing queue before the step. Later messages come from that step.
     messages: usize,
 }
 
@@ -493,7 +495,7 @@ pub(super) struct ProbeRound(u64);
 #[derive(Default)]
 pub(super) struct QuorumProbe {
     latest: ProbeRound,
-    /// For each replica, the latest round before its last answer.
+    /// For each replica, the probe round that was current when its last heartbeat response arrived.
     answers: BTreeMap<u64, ProbeRound>,
 }
 
@@ -520,12 +522,13 @@ impl QuorumProbe {
 
 /// The largest factor by which the timer is slowed down.
 const SLOWDOWN_MAX: u32 = 24;
-/// This many terms without a leader are usual, because votes can be split.
+/// The backoff begins after this many terms of one election. Up to that many are usual, because votes can be split.
 const TERMS_USUAL: u32 = 2;
-/// The shortest election timeout lasts for four syncs of this many ticks.
+/// The election timer slows down by one more factor for each this many ticks that a sync takes. A vote needs up to four
+/// syncs, and four of this length fill the shortest election timeout.
 const SYNC_TICKS_USUAL: u32 = 5;
-/// The backoff is reset once a leader has lasted this many ticks. A vote that ends just too late yields a leader for
-/// only one round trip.
+/// The backoff is reset once a leader has lasted this many ticks. An elected leader alone is not enough: if the vote
+/// ends just after another replica's timer has expired, that leader lasts for only one round trip.
 const SETTLED_TICKS: u32 = 80;
 
 /// Slows the election timer down while a vote is in progress.

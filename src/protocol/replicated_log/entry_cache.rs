@@ -48,7 +48,7 @@ impl EntryCache {
         self.after(index).is_none_or(|entries| self.bytes > bytes && entries.map(size).sum::<u64>() > bytes)
     }
 
-    /// Whether a newer snapshot was asked for.
+    /// Returns whether a follower needs a newer snapshot than the newest one, and clears that flag.
     pub(super) fn wants_snapshot(&self) -> bool {
         self.wanted.take()
     }
@@ -78,7 +78,7 @@ impl EntryCache {
         self.wanted.set(false);
     }
 
-    /// Drops the oldest entries up to `applied`, as long as `bytes` stay.
+    /// Drops the oldest entries up to `applied`, but leaves at least `bytes` in the cache.
     pub(super) fn trim(&mut self, bytes: u64, applied: u64) {
         while self.base.0 < applied && self.entries.front().is_some_and(|first| self.bytes - size(first) >= bytes) {
             self.drop_first();

@@ -42,7 +42,7 @@ pub struct LogMembers {
     pub joined_at: Option<u64>,
 }
 
-/// The leader would forget these members, which are down, but a service must agree: see
+/// These members have been down long enough to be removed, but the leader leaves their removal to a service: see
 /// [`Config::asks_before_forgetting`](super::Config::asks_before_forgetting). Repeated in each round.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MembersOverdue(pub BTreeSet<NodeId>);
@@ -194,7 +194,7 @@ pub struct LogApplied {
     pub entry: u32,
     /// The state's hash after it.
     pub state: u64,
-    /// The replica's term and commit index then.
+    /// The replica's durable term, and its commit index, when it applied the entry.
     pub hard: (u64, u64),
 }
 

@@ -121,7 +121,7 @@ impl Extent {
         DiskOp::Replace { name: EXTENT.into(), bytes: bytes.into() }
     }
 
-    /// Returns the write that records `end`, if the `count` operations before it succeed.
+    /// Returns the write that records `end`. It takes effect only if the `count` disk operations before it succeed.
     pub(super) fn confirm(&mut self, end: LogEnd, count: usize) -> DiskOp {
         self.unsynced_ticks.get_or_insert(0);
         let offset = SECTOR_BYTES * usize::from(self.writes_last_slot);

@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 
 /// Version of the messages.
 const VERSION: u8 = 3;
-/// The version that release 0.3.0 names until it has a group above level 1. The messages are the same.
+/// The message version that release 0.3.0 puts into its hello until its group is above level 1. Its messages are the
+/// same as those of `VERSION`, so both are accepted.
 const VERSION_AT_LEVEL_1: u8 = 2;
 const PROGRAM: &str = env!("CARGO_PKG_VERSION");
 
@@ -376,7 +377,8 @@ impl Group {
             || nodes().count() == 1
     }
 
-    /// Returns whether no peer has a group, and each majority of the configured voters includes a peer that has said so.
+    /// Returns whether no group can exist yet: no peer's hello names a group, and at least half of the configured
+    /// voters have sent one, so that every majority includes one of them.
     pub(super) fn is_unfounded(&self, cx: &Context<'_, impl Host>) -> bool {
         let witnesses = self.hellos.keys().filter(|node| is_configured(**node, cx)).count();
         self.hellos.values().all(|hello| hello.founders.is_none())
@@ -447,8 +449,9 @@ impl Group {
         let foreign_peers = || self.foreign_peers(state).filter(|(_, group)| !state.succeeds(*group));
         let rivals = || foreign_peers().filter(|(node, _)| self.configured_voters.is_none() || !is_joiner(*node));
         let present = 1 + self.hellos.values().filter(|hello| hello.group() == Some(state.founders.group())).count();
-        // The other group must also have as many nodes here as a majority of this one, because during a start, the own
-        // members may connect last. Waiting is safe: without a majority, this replica serves nothing.
+        // During a start, this group's own members may connect last. So yield only if the other group's connected nodes
+        // are also at least as many as a majority of this group. Waiting is safe: without a majority, this replica
+        // serves nothing.
         let majority = state.conf.voters.len().min(self.configured_voters.unwrap_or(usize::MAX)) / 2 + 1;
         let outnumbers = |group: u64| rivals().filter(|(_, of)| *of == group).count() >= present.max(majority);
         if let Some((node, _)) = rivals().find(|(_, group)| outnumbers(*group)) {

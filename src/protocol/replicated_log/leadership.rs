@@ -22,7 +22,7 @@ use std::time::Duration;
 #[derive(Default)]
 pub(super) struct Leadership {
     batcher: ProposalBatcher,
-    /// The newest time that a leader sent.
+    /// The newest clock reading that a leader has sent, for converting deadlines to its time.
     clock: Option<LeaderClock>,
     periods: PeriodClock,
     /// Whether a large proposal may be in flight on the data lane. Small ones then take that lane too: if one overtook
@@ -162,7 +162,8 @@ pub(super) fn send_clock(engine: &Engine, state: &ReplicatedState, peers: &Group
 
 /// A batch of this size is proposed even while another batch is in flight.
 const ENOUGH_BYTES: usize = 128 << 10;
-/// Waiting time per expected entry. `WAIT_MAX` limits the total.
+/// How long an incomplete batch waits for more proposals, per entry that it is expected to have. `WAIT_MAX` limits the
+/// total.
 const WAIT_EACH: Duration = Duration::from_micros(20);
 const WAIT_MAX: Duration = Duration::from_micros(500);
 /// Maximum bytes of waiting entries. Further entries are dropped, and their proposers resend them.
@@ -200,7 +201,8 @@ enum BatchWait {
 }
 
 impl ProposalBatcher {
-    /// Queues an entry, unless it is a large copy. Returns false unless this replica leads and the queue has space.
+    /// Queues an entry, unless it is a duplicate of a large proposal. Returns false unless this replica leads and the
+    /// queue has space.
     pub(super) fn add(&mut self, entry: Vec<u8>, engine: &Engine, state: &ReplicatedState) -> bool {
         self.forget(engine);
         let taken = engine.leads() && self.bytes + entry.len() <= BYTES_MAX;
@@ -262,7 +264,8 @@ impl ProposalBatcher {
     }
 }
 
-/// Smaller duplicates cost little, so they are appended. Applying skips them.
+/// The size from which the leader filters out duplicate proposals. Smaller duplicates cost little, so they are
+/// appended, and skipped when they are applied.
 const LARGE_BYTES: usize = 4096;
 
 /// Keeps duplicates of large proposals out of the leader's log. Proposers resend when the log is slow, and each
@@ -285,7 +288,8 @@ impl DuplicateFilter {
 /// The newest clock reading that the leader has sent. It converts the deadlines of proposals to the leader's time.
 ///
 /// A broken link can delay a proposal until its caller has given up, and a newer write has been applied. So the leader
-/// appends a proposal only before its deadline.
+/// drops a forwarded proposal that arrives after its deadline. It does not check again while the proposal waits for its
+/// batch.
 ///
 /// The monotonic clocks of two nodes cannot be compared. So the leader periodically sends its time to all members, and
 /// a proposer adds the time between that message's arrival and the deadline. The result is early by the message's

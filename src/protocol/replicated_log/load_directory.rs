@@ -5,8 +5,8 @@
 //!     -> list log, snapshot -> snapshots -> headers -> segments
 //! ```
 //!
-//! `FORMAT` contains the version of the files as a line of text. Older versions are accepted, newer versions
-//! are rejected.
+//! `FORMAT` is a line of text with the version of the files, which is the cluster level that a program must know to
+//! read them. A directory of a higher level than this program knows is rejected; lower levels are accepted.
 
 use super::config::{Config, GroupSource};
 use super::engine::{DurableState, Engine};
@@ -65,7 +65,8 @@ pub(super) struct DirectoryLoader {
     segments: Segments,
     /// The indexes of all snapshot files, the oldest first.
     snapshots: Vec<u64>,
-    /// The intact snapshots that recovery may choose, the best first.
+    /// The intact snapshots that recovery may choose, the best first: the one that `LIMITS` names as `replay_from`, if
+    /// any, and then the newest.
     whole: Vec<(SnapshotMeta, SnapshotContent)>,
     /// The state of the best snapshot, once entries have been applied to it.
     state: Option<LoadedState>,
@@ -95,7 +96,7 @@ enum LoadStep {
     ExtentSync,
     Logs,
     Snapshots,
-    /// A snapshot gets its first name back.
+    /// A snapshot that an interrupted compaction has left under its temporary name gets its regular name back.
     Renaming,
     File,
 }
@@ -170,7 +171,7 @@ pub(super) struct LoadedDirectory {
 }
 
 impl LoadedDirectory {
-    /// Returns what the replacement of this copy needs.
+    /// Describes a quarantined directory for `Repair`, which replaces its replica like a damaged one.
     pub(super) fn damage_of_copy(&self) -> Damage {
         let group: Option<u64> =
             self.state.as_ref().map(|it| it.state.founders.group()).or_else(|| self.extent?.group());
@@ -344,7 +345,7 @@ impl DirectoryLoader {
         Ok(LoadAction::Ask(operation))
     }
 
-    /// Returns the damage if the marker files contradict each other, or the list of segments and snapshots.
+    /// Describes the damage if the marker files contradict each other, or contradict the listed segments and snapshots.
     fn mismatch(&self) -> Option<String> {
         let used = self.extent.filter(|extent| extent.group().is_some() || extent.end().is_some());
         // A restored backup has only its snapshot.
@@ -427,7 +428,8 @@ impl DirectoryLoader {
                 );
             }
             LogFile::Snapshot(index) => {
-                // If the log does not connect with a snapshot, it connects with no older one either.
+                // Skip this snapshot if a newer one is intact, unless the replay must start from it. If there is a gap
+                // between the newer snapshot and the log, there is one after each older snapshot too.
                 let has_newer = self.whole.iter().any(|(meta, _)| meta.index > index);
                 if has_newer && self.markers.replay_from() != Some(index) {
                     is_done = true;
@@ -582,7 +584,7 @@ fn undo_renaming(listed: Option<&DiskDone>) -> Option<DiskOp> {
     let Some(DiskDone::List(files)) = listed else { return None };
     let index: u64 = files.iter().find_map(|(name, _)| wal::number(name.strip_suffix(RENAMED)?))?;
     let (from, to) = (snapshot_name(index) + RENAMED, snapshot_name(index));
-    // A file with the first name was written later.
+    // If a file with the regular name exists too, it was written later, and the renamed one is redundant.
     let is_replaced: bool = files.iter().any(|(name, _)| wal::number(name) == Some(index));
     Some(if is_replaced { DiskOp::Remove { name: from } } else { DiskOp::Rename { from, to } })
 }

@@ -93,7 +93,8 @@ impl DirectoryMarkers {
         Ok(())
     }
 
-    /// Returns the level that `FORMAT` had at the start, or with which it is marked since.
+    /// Returns the highest level that `FORMAT` had at the start or has been given since, even if that write is still
+    /// under way.
     pub(super) fn level(&self) -> u8 {
         self.found_level.max(self.synced_level).max(self.marking.map_or(1, |(_, level)| level))
     }

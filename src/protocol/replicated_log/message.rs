@@ -39,8 +39,8 @@ pub(super) enum LogMessage {
     Hello(ReplicaHello),
     /// A message of the group's engine.
     Engine(u64, WireMessage),
-    /// An entry for the group's leader; it is the body. The leader appends the entry only
-    /// before the deadline, which is in the leader's time.
+    /// An entry for the group's leader; it is the body. The leader drops the entry if it arrives after the deadline,
+    /// which is in the leader's time.
     Propose(u64, Option<Time>),
     /// A request to change the members or the leader.
     Wish(u64, ReconfigRequest),
@@ -86,7 +86,8 @@ pub(super) struct Standing {
     pub(super) voters: BTreeSet<u64>,
     /// The number of voters before a joint change that has not ended; otherwise zero.
     pub(super) outgoing: usize,
-    /// The replicas that its later entries promote, and those that they remove.
+    /// The replicas that its entries after `commit` promote to voters (`coming`), and those that they remove
+    /// (`leaving`).
     pub(super) coming: BTreeSet<u64>,
     pub(super) leaving: BTreeSet<u64>,
     /// The [epoch](super::witness_file::Lineage::begin_epoch) of each replica, as far as the sender reports it.
@@ -185,7 +186,7 @@ pub struct ReplicaStatus {
     pub learners: Vec<GroupMember>,
     /// A hash of the state at `applied`.
     pub hash: u64,
-    /// The reason why the replica is disabled, if any.
+    /// Why the replica does not serve: it is disabled, or has been in quarantine for more than a few seconds.
     pub unusable: Option<String>,
 }
 

@@ -16,28 +16,28 @@
 //! resends it to the leader until it appears in the log. The number makes duplicates harmless. The proposer's
 //! own replica computes the outcome when it applies the entry, so replies never cross the network.
 //!
-//! *Done, not done, unknown.* A proposal that was not sent before its deadline is
-//! refused: not done. The outcome of a proposal that was sent and is not applied here
-//! is unknown ([`CallError::TimedOut`](crate::base::error::CallError)). No leader appends a
-//! proposal after its deadline. So an unknown proposal ends soon after the nodes can
-//! reach each other again, and it never changes what was written after the deadline.
-//! With an idempotency key, [`ReadOutcome`] returns the outcome later, and
-//! repeating the proposal does it once; keys are valid for at least 10 minutes.
+//! *Done, not done, unknown.* A proposal that was not sent before its deadline is refused: not done. The outcome of a
+//! proposal that was sent and is not applied here is unknown ([`CallError::TimedOut`](crate::base::error::CallError)).
+//! A leader drops a forwarded proposal that arrives after its deadline, and appends the others in their order of
+//! arrival. So an unknown outcome is decided soon after the nodes can reach each other again, and the proposal never
+//! overwrites what was written after its deadline. With an idempotency key, [`ReadOutcome`] returns the outcome later,
+//! and a retry of the proposal takes effect at most once; keys are valid for at least 10 minutes.
 //!
-//! *Broadcast.* An entry for a channel without a state machine is a broadcast
+//! *Broadcast.* An entry that holds a component's messages instead of a command for a state machine is a broadcast
 //! ([`Delivery::Total`](crate::protocol::delivery::Delivery)). Each replica delivers it to the component of that
-//! channel. An incarnation delivers each entry once, in log order. After a restart, delivery begins after the
-//! newest snapshot, so some entries are delivered again. A [`Gap`](crate::protocol::delivery::Gap) reports
-//! broadcasts that a snapshot has replaced. A slow consumer slows down the broadcasts of all nodes.
+//! channel. An incarnation delivers each entry once, in log order. After a restart, delivery begins after the newest
+//! snapshot, so some entries are delivered again. A [`Gap`](crate::protocol::delivery::Gap) reports broadcasts that a
+//! snapshot has replaced. A slow consumer slows down the broadcasts of all nodes.
 //!
 //! *Members.* A group starts with all configured voters. To join at run time, a node connects to all members
-//! ([`PeerRole::Joiner`](crate::component::PeerRole)) and repeatedly sends its replica id. The leader adds the
-//! replica as a learner, which catches up from a snapshot and the following log entries. Joint consensus then
-//! makes it a voter, if there are fewer than [`VOTERS_MAX`] voters. Further replicas stay learners until a
-//! voter is removed, or stays silent.
+//! ([`PeerRole::Joiner`](crate::component::PeerRole)) and repeatedly sends its replica id. The leader adds the replica
+//! as a learner, which catches up from a snapshot and the following log entries. Once it has caught up, a second
+//! membership change makes it a voter, if there are fewer than [`VOTERS_MAX`] voters. Further replicas stay learners
+//! until a voter is removed, or stays silent.
 //!
-//! The log does not store addresses. An address may change without a majority, and must be known before the log
-//! can be read. Direct links to all members keep a joining node independent of its seed node.
+//! The log does not store the members' addresses, because an address may change while there is no majority, and a node
+//! must know the addresses before it can read the log. A joining node links directly to all members, so it does not
+//! depend on its seed node.
 //!
 //! *Voter sets.* Each applied change of the voters publishes a
 //! [`VoterSet`](crate::protocol::membership::VoterSet), with the entry's index as its version. Broadcast,
@@ -45,7 +45,11 @@
 //!
 //! *Words.* The *engine* is raft-rs. A *group* is one Raft cluster, and its *founders* are its initial members. A
 //! *replica* is one data directory with its random id. The *cluster level* is the version of the rules by which entries
-//! are applied. A *round* is one `Ready` of the engine, or one run of a replica's periodic work.
+//! are applied. A *round* is one `Ready` of the engine, or one run of a replica's periodic work. A *channel* is the id
+//! of the state machine or component that an entry is for. A *hello* is the message with which a replica introduces
+//! itself on a new link. *Mark* has three meanings: in `wal` and `record`, a record that says how far the log is
+//! durable; in `witness`, the synced end of a log as reported to peers; in `level`, the prefix of an entry that names
+//! its cluster level.
 //!
 //! | file | content |
 //! |---|---|

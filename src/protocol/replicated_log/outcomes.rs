@@ -184,7 +184,8 @@ impl Outcomes {
         self.periods.iter().filter_map(of_client).max()
     }
 
-    /// Forgets the outcomes of the client whose next key is `key`.
+    /// Forgets all stored outcomes of the client that owns the numbered `key`. Call this before its new outcome is
+    /// stored.
     pub(super) fn forget_earlier(&mut self, key: IdempotencyKey) {
         for period in &mut self.periods {
             while let Some((&earlier, _)) = period.outcomes.range(NumberedKeys::of_client(key)).next() {
@@ -217,7 +218,7 @@ impl Outcomes {
         current.outcomes.insert(request.key, outcome);
     }
 
-    /// A period has ended: forgets the keys of the oldest one, once there are enough.
+    /// Begins a new period. If more than `PERIODS` are then stored, forgets the keys of the oldest one.
     pub(super) fn end_period(&mut self) {
         self.periods.push_back(Arc::default());
         while self.periods.len() > PERIODS {

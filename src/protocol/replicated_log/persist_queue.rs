@@ -85,7 +85,8 @@ impl PersistQueue {
         self.waiting.push_back((self.wal.wanted(), Round { hard: Some(self.hard), ..Round::default() }));
     }
 
-    /// Performs a batch of the log, and records its end before anything is acknowledged.
+    /// Submits the disk operations of `write`, followed by the write that records the log's new end in `EXTENT`. So
+    /// that end is recorded before anything is acknowledged.
     fn perform(&mut self, cx: &mut Context<'_, impl Host>, write: impl FnOnce(&mut Wal, DiskSubmit<'_>)) {
         if self.last_write.perform(cx, |disk| write(&mut self.wal, disk)) {
             self.write_began = Some(cx.now());
@@ -298,7 +299,8 @@ impl PersistQueue {
 pub(super) struct LastWrite {
     /// The operations of the batch. The log waits for the last one.
     operations: Vec<(Token, DiskOp)>,
-    /// The token by which the log knows the last operation.
+    /// The original token of the `Wal`'s last operation. A retry gets new tokens, but the `Wal` still waits for this
+    /// one.
     awaited: Option<Token>,
     /// The disk had no space for one of the operations.
     refused: bool,
@@ -322,7 +324,8 @@ impl LastWrite {
         true
     }
 
-    /// Ends a new batch with the operation that `confirm` makes from the number of its operations.
+    /// Appends a final operation to the batch that was just submitted. `confirm` builds it from the number of
+    /// operations before it, which must all succeed for it to take effect.
     pub(super) fn confirm(&mut self, cx: &mut Context<'_, impl Host>, confirm: impl FnOnce(usize) -> DiskOp) {
         let operation = confirm(self.operations.len());
         self.operations.push((cx.disk(operation.clone()), operation));
@@ -366,7 +369,7 @@ impl LastWrite {
         self.refused
     }
 
-    /// Writes the batch again if the disk had no space for it, and returns whether that is so.
+    /// Resubmits the batch if it has failed for lack of space. Returns whether it was resubmitted.
     pub(super) fn write_again(&mut self, cx: &mut Context<'_, impl Host>) -> bool {
         let again = std::mem::take(&mut self.ended);
         if again {

@@ -4,12 +4,12 @@
 //! Numbered proposals are sent in order. All open proposals are resent when the leader changes or progress
 //! stalls. A numbered proposal stays open until this replica applies it.
 //!
-//! Nobody waits for a proposal after its deadline, and the leader refuses to append it
-//! then ([`super::leadership`]). Its number is still needed, because proposals are
-//! applied in the order of their numbers: an entry without an effect takes the number.
+//! Nobody waits for a proposal after its deadline, and the leader drops it if it arrives that late
+//! ([`super::leadership`]). Its number is still needed, because proposals are applied in the order of their numbers:
+//! the proposal is resent as a no-op entry with that number.
 //!
-//! A proposal whose caller has gone ends in the same way, before its next attempt. That caller may have written newer data
-//! through another node. What a leader already has may still take effect.
+//! A caller that has gone may since have written newer data through another node. So its proposal also becomes a no-op
+//! before it is resent. A copy that a leader has already received may still take effect.
 
 use super::calls::Propose;
 use super::entry::{EntryHeader, NO_EFFECT, RequestKey};
@@ -24,12 +24,13 @@ use std::time::Duration;
 
 /// Time without an outcome after which all open proposals are resent.
 const AGAIN_AFTER: Duration = Duration::from_millis(1000);
-/// That time doubles with each resend, up to this many times. On a slow disk, the duplicates would only lengthen the
-/// wait.
+/// `AGAIN_AFTER` doubles with each resend, up to this many times, because on a slow disk the duplicates would only
+/// lengthen the wait.
 const DOUBLINGS_MAX: u32 = 2;
-/// Large proposals get that time once per this many bytes, because they may only be waiting for a slow link.
+/// Large proposals may only be waiting for a slow link. So the resend timeout is at least one `AGAIN_AFTER` per this
+/// many bytes of open proposals.
 const PATIENT_BYTES: u64 = 128 << 10;
-/// They get it at most this many times.
+/// The longest resend timeout, as a multiple of `AGAIN_AFTER`.
 const PATIENCE_MAX: u64 = 16;
 /// Maximum bytes of proposals that are sent but not yet applied.
 const SENT_BYTES_MAX: u64 = 4 << 20;
@@ -84,13 +85,13 @@ pub(super) struct Proposals {
     /// Bytes of all commands. Broadcasts are not counted: the requester's own window bounds them.
     bytes: u64,
     open_bytes: u64,
-    /// How many of the open ones were sent to this leader in this term.
+    /// How many proposals at the front of `open` were sent to the leader and term in `sent_to`. A resend resets it.
     sent: usize,
     sent_to: Option<(u64, u64)>,
     moved_at: Time,
     /// How often the proposals were resent to this leader since the last outcome.
     repeats: u32,
-    /// Numbers of applied calls, by their rounded duration in microseconds.
+    /// A histogram of write latency: the count of applied calls for each rounded duration in microseconds.
     write_times: BTreeMap<u64, u64>,
     refused: u64,
 }
@@ -188,7 +189,7 @@ impl Proposals {
         self.waiting.push_front(Proposal { proposer: Proposer::Gone, key: None, channel, messages: 0, body });
     }
 
-    /// Returns the numbers of applied calls since the last call, by their rounded duration in microseconds.
+    /// Returns the histogram of write latency, from rounded microseconds to counts, and resets it.
     pub(super) fn take_write_times(&mut self) -> BTreeMap<u64, u64> {
         std::mem::take(&mut self.write_times)
     }

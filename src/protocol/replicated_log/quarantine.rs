@@ -38,7 +38,7 @@ pub(super) struct Quarantine {
     /// Its group and its standing. `None` for an empty copy, which is always replaced.
     own: Option<(u64, Standing)>,
     answers: BTreeMap<NodeId, Standing>,
-    /// The newest end of a log among the first answers of the peers.
+    /// See `Evidence::needed`.
     needed: (u64, u64),
     repair: Repair,
     began: Time,
@@ -264,8 +264,8 @@ pub(super) struct Evidence {
     is_outgrown: bool,
     /// Whether the copy has not served since it was put back: its files are new, or the operator has said so.
     has_not_served: bool,
-    /// The term and index of the newest log end that the peers reported first. It includes everything that the original
-    /// directory has acknowledged.
+    /// The highest term and index of a last entry, among each peer's first answer. A log with that end includes
+    /// everything that the original directory has acknowledged.
     pub(super) needed: (u64, u64),
 }
 

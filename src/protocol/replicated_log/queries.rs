@@ -12,8 +12,9 @@
 //!
 //! A job ends when its deadline has passed or its user has gone, also while it runs.
 //!
-//! The closure with which a user reads their own state machine cannot become such a job: it borrows a state that need be
-//! neither `Clone` nor `Sync`, and it can run only once. So it runs here, and a slow one is counted and named in the log.
+//! The closure with which a user reads their own state machine cannot become such a job: it borrows a state that need
+//! be neither `Clone` nor `Sync`, and it can run only once. So it runs here, and a slow one is counted and reported in
+//! a warning.
 
 use super::calls::Query;
 use super::message::QueryReply;
@@ -35,7 +36,7 @@ const TRIALS_WAITING_MAX: usize = 64;
 const SCANS_WAITING_MAX: usize = 256;
 /// A user's closure is slow if it takes the default time between two heartbeats.
 const SLOW_CLOSURE_MS: u64 = 100;
-/// The log names each slow closure at most so often.
+/// The minimum time between two warnings about the same slow closure.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// A query for the worker pool.
@@ -131,7 +132,7 @@ pub(super) struct Queries {
     trials: Lane,
     scans: Lane,
     counts: QueryCounts,
-    /// When each slow closure was last named in the log.
+    /// The time of the last warning about each slow closure.
     warned: BTreeMap<&'static str, Time>,
 }
 

@@ -1,13 +1,15 @@
 //! Pending reads. Each read waits for a read index, and then until that index is applied.
 //!
-//! A linearizable read requests an index from the engine. The leader answers once a majority has confirmed
-//! its leadership after the request; a voter's request is its own confirmation. Each attempt has a unique context:
-//! replica, nonce of the incarnation, and counter. A reused context could receive an outdated index.
+//! A linearizable read requests an index from the engine. The leader answers once a majority has confirmed its
+//! leadership after the request; the request itself counts as that confirmation if its sender and the leader are a
+//! majority. Each attempt has a unique context: replica, nonce of the incarnation, and counter. A reused context could
+//! receive an outdated index.
 //!
 //! An answer serves all reads that began before its attempt. So a late answer counts, however often the read was
 //! attempted again meanwhile.
 //!
-//! Reads that arrive while a young attempt is under way wait for its answer, and then share the next attempt.
+//! To batch requests, new reads wait briefly (`HOLDS_FOR`) for the answer to an attempt that has just begun, and then
+//! share the next attempt.
 
 use super::calls::{Consistency, Query};
 use super::entry::IdempotencyKey;
@@ -56,7 +58,7 @@ pub(super) enum Attempt {
 /// A read, with its caller.
 pub(super) struct PendingRead {
     pub(super) what: ReadRequest,
-    /// An attempt to answer has returned [`Attempt::NoRoom`].
+    /// The query is known to need the worker pool, because it has got [`Attempt::NoRoom`] before.
     pub(super) is_long: bool,
     pub(super) reply: Reply<Query>,
     /// How long the caller waits.

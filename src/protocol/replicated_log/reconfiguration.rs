@@ -220,8 +220,8 @@ fn act(request: &ReconfigRequest, me: u64, state: &ReplicatedState, engine: &Eng
             if removed.contains(&me) {
                 return ReconfigAction::Nothing; // the leader's own replica cannot be replaced
             }
-            // The other voters are no majority, so the change could not commit and would stay in the log. If the old
-            // replica returned, it would commit its own removal.
+            // Do not replace the node's old replica unless the other voters are a majority. The change could not commit
+            // and would stay in the log, and if the old replica returned, it would commit its own removal.
             let others = state.conf.voters.iter().filter(|id| !removed.contains(id)).count();
             if 2 * others <= state.conf.voters.len() {
                 return ReconfigAction::Nothing;
@@ -253,7 +253,7 @@ fn act(request: &ReconfigRequest, me: u64, state: &ReplicatedState, engine: &Eng
     }
 }
 
-/// The other voter that has most of the log.
+/// Returns the active voter with the highest match index, other than `me`.
 fn best_other(me: u64, state: &ReplicatedState, engine: &Engine) -> Option<u64> {
     let others = state.conf.voters.iter().copied().filter(|id| *id != me && engine.is_active(*id));
     others.max_by_key(|id| (engine.matched(*id), *id))

@@ -4,9 +4,8 @@
 //!   [length 4][crc32c 4][kind 1][term 8][index 8][payload]
 //! ```
 //!
-//! The checksum covers the replica's id (so another replica's records are invalid), the
-//! segment, kind, term, index, length and payload. A length of zero is the end:
-//! segments are zeroed when they are made and never used again.
+//! The checksum covers the replica's id (so another replica's records are invalid), the segment, kind, term, index,
+//! length and payload. A length of zero is the end: a new segment reads as zeros, and segment files are never reused.
 
 use super::engine::DurableState;
 use super::wire::{EntryKind, WireEntry};
@@ -70,7 +69,8 @@ pub(super) fn put(out: &mut Vec<u8>, replica: u64, segment: u64, record: &WalRec
     head[0] = kind;
     head[1..9].copy_from_slice(&term.to_le_bytes());
     head[9..].copy_from_slice(&index.to_le_bytes());
-    // The length includes the header, because a length of zero marks the end.
+    // A length of zero marks the end of the log. So the length also counts kind, term and index (17 bytes), and is not
+    // zero for an empty payload.
     let length = (17 + payload.len()) as u32;
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(&checksum(replica, segment, length, &head, &payload).to_le_bytes());
@@ -85,7 +85,7 @@ fn checksum(replica: u64, segment: u64, length: u32, head: &[u8], payload: &[u8]
     crc32c::crc32c_append(crc32c::crc32c_append(sum, head), payload)
 }
 
-/// The record at the front of `bytes` and its length, if there is a whole one.
+/// Decodes the record at the offset `at`, and returns it with its length; `None` if it is incomplete or damaged.
 pub(super) fn take(bytes: &Bytes, at: usize, replica: u64, segment: u64) -> Option<(WalRecord, usize)> {
     let front = bytes.get(at..)?;
     let head = front.get(..HEAD_BYTES)?;

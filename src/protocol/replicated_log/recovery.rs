@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, PartialEq)]
 pub(super) struct RecoveredLog {
     pub(super) hard: DurableState,
-    /// The newest whole snapshot that the log connects with.
+    /// The intact snapshot after which the log continues without a gap: the newest, unless `LIMITS` names another.
     pub(super) snapshot: Option<SnapshotMeta>,
     /// The entries after the snapshot.
     pub(super) entries: Vec<WireEntry>,
@@ -122,8 +122,8 @@ impl Recovery {
     /// Returns a description of the corruption.
     pub(super) fn read(&mut self, segment: u64, bytes: SegmentBytes) -> Result<(), String> {
         let place = self.chain.iter().position(|(other, _)| *other == segment);
-        // Search for marks only in the last segment and outside the chain. For earlier segments, the last header proves
-        // more.
+        // Search for marks only in the last segment and outside the chain. The header of the last segment already
+        // proves that the earlier segments of the chain are durable.
         if place.is_none_or(|at| at + 1 == self.chain.len()) {
             self.known = self.known.max(farthest_mark(&bytes, 0, self.replica, segment));
         }
@@ -209,7 +209,8 @@ impl Recovery {
         }
         log.entries.retain(|entry| entry.index > index);
         let last = log.entries.last().map_or(index, |entry| entry.index);
-        // Without entries, nothing else shows whether a missing segment had some after the snapshot.
+        // If the remaining segments hold no entries, only the last index in `EXTENT` shows whether a missing segment
+        // held entries after the snapshot.
         if let Some((end, before)) = synced.zip(chain[0].1.after)
             && is_empty
             && end.position >= before
@@ -227,7 +228,7 @@ impl Recovery {
     }
 }
 
-/// Returns the newest snapshot after which the log continues without a gap.
+/// Returns the first of `snapshots`, which are in order of preference, after which the log continues without a gap.
 fn connect(snapshots: Vec<SnapshotMeta>, log: &ReplayedLog) -> Result<Option<SnapshotMeta>, String> {
     if snapshots.is_empty() && log.entries.is_empty() && log.base.unwrap_or(0) == 0 {
         return Ok(None);
@@ -290,7 +291,8 @@ pub(super) struct Salvage {
     snapshot: SnapshotMeta,
     entries: Vec<WireEntry>,
     hard: DurableState,
-    /// Set by a gap behind the snapshot. The lost records may have replaced entries, so later ones may not fit.
+    /// Set at the first gap in the entries after the snapshot. The lost records may have replaced entries, so later
+    /// ones may not fit.
     has_ended: bool,
 }
 

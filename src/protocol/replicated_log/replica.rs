@@ -88,9 +88,11 @@ pub(super) struct Replica {
     /// A leader's snapshot that the engine has yet to accept.
     arrived: Option<LoadedState>,
     has_new_hellos: bool,
-    /// The ticks for which a replica without a write still waits: see [`Config::claim_wait`].
+    /// The ticks left in which an existing cluster can claim this node, before the replica founds a group or serves as
+    /// an unused group of one: see [`Config::claim_wait`].
     claim_ticks: u128,
-    /// The term at the start, and whether a write of a later term has been applied.
+    /// The term at the start of this incarnation, and whether a service's write of a later term has been applied since.
+    /// The flag becomes `ClusterClaim::has_written`, for the check for a split brain.
     writes: (u64, bool),
     last_change: LastChange,
     /// Messages of the engine that leave at the end of the flush.
@@ -143,15 +145,16 @@ impl Replica {
             }
             first.add(markers.start(&state, meta.index + entries.len() as u64));
             // If the log depends on this snapshot alone, write it again, because an earlier sync of its directory entry
-            // may have failed. A large snapshot is spared that if entries follow it, which prove that a sync has
-            // succeeded.
+            // may have failed. A large snapshot is not rewritten if entries follow it, because they prove that a sync
+            // has succeeded.
             let is_doubtful = files.len() == 1 && (stored.is_some() || entries.is_empty());
             if (is_doubtful || begins_log) && (stored.is_some() || meta == file) {
                 first.add_snapshot(file.clone(), encoded(stored, &state), config, cx);
             }
             let last_change = entries.iter().rfind(|it| it.kind == EntryKind::Change && it.index <= hard.commit);
             applier.replay_until(last_change.map_or(0, |entry| entry.index));
-            // The state may be ahead of its file.
+            // Loading may have applied entries beyond the snapshot file. The engine starts at the state (`meta`), but
+            // must offer followers the snapshot that is on disk (`file`).
             engine.insert(Engine::new(id, seed, hard, meta, &entries)?).compact(file, 0);
             applier.replace(state, cx);
         }
@@ -220,7 +223,8 @@ impl Replica {
         peers.introduce(self.id, self.applier.state(), cx);
     }
 
-    /// Handles the new hellos of `replicas`: reports to them, or founds or joins a group if this replica has none.
+    /// Handles the new hellos of `replicas`: sends them this replica's log position, or founds or joins a group if this
+    /// replica has none.
     pub(super) fn meet(
         &mut self,
         replicas: &[u64],
@@ -308,7 +312,8 @@ impl Replica {
             LogMessage::Engine(_, message) => {
                 self.keep_mark(sender.replica, postcard::from_bytes(body).ok(), peers, cx);
                 let is_expired = message.answers_read().is_some_and(|context| !reads.expects(context));
-                // The leader notices the missing entries at a later heartbeat, and sends them again.
+                // Drop appends while the apply queue or the disk is full. The leader notices the missing entries at a
+                // later heartbeat, and sends them again.
                 let must_wait = message.carries_entries() && (self.applier.is_full() || self.log.lacks_room());
                 return message.from == sender.replica && (is_expired || must_wait || self.step(&message));
             }
@@ -501,7 +506,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Writes the directory anew from memory.
+    /// Handles a damaged `file`: schedules a snapshot, which rewrites the log and that file from memory.
     fn repair(&mut self, file: NeededFile, cx: &mut Context<'_, impl Host>) {
         let name = file.name();
         log::error!(target: "nodewright::replicated_log", "{name} is damaged, and is written anew: check this disk");
@@ -886,7 +891,8 @@ impl Replica {
         cx: &mut Context<'_, impl Host>,
     ) -> Result<bool, Halt> {
         let Some(engine) = &mut self.engine else { return Ok(false) };
-        // Without a leader or a peer, no heartbeat is at stake. So the replay at a start is never interrupted.
+        // Applying pauses only so that heartbeats are sent and answered in time. Without a leader or a peer there are
+        // none, so the replay at a start is never interrupted.
         let may_pause = engine.leader() != 0 && self.applier.state().is_some_and(|state| state.members.len() > 1);
         let mut moved = false;
         let era = |state: &ReplicatedState| (state.rules().level, state.is_undecided());
@@ -940,8 +946,8 @@ impl Replica {
 
     /// Sends the messages of all rounds in this flush, in order.
     fn send(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
-        // These two come before any message or reply, so that a diverged replica is disabled before anything based on
-        // its history leaves the node.
+        // Publish the leader and check the peers before any message or reply is sent, so that a diverged replica is
+        // disabled before anything based on its history leaves the node.
         self.publish_leader(peers, cx);
         self.check_peers(peers, cx)?;
         let own = self.group();
@@ -1054,7 +1060,8 @@ impl Replica {
         self.engine.as_ref().is_some_and(|engine| engine.leader() != 0)
     }
 
-    /// Returns whether this replica has a leader, and knows the results of all entries before that leader's term.
+    /// Returns whether this replica has a leader and has applied an entry of the current term, so that it knows the
+    /// results of all entries of earlier terms. False while the replay of a first-release log is undecided.
     pub(super) fn is_current(&self) -> bool {
         self.engine.as_ref().zip(self.state()).is_some_and(|(engine, state)| {
             engine.leader() != 0 && engine.term_at(state.applied) == Some(engine.term()) && !state.is_undecided()
@@ -1187,7 +1194,8 @@ fn is_write(entry: &WireEntry) -> bool {
         && EntryHeader::decode(&entry.payload).is_some_and(|(head, _)| head.number > 0 && head.channel != RULES)
 }
 
-/// Returns the bytes for the snapshot that `state` comes from. A large state is encoded again, piece by piece.
+/// Returns the encoded state of the snapshot from which `state` was restored. The bytes of a large state were not kept
+/// (`stored` is `None`), so it is encoded again, piece by piece.
 fn encoded(stored: Option<Bytes>, state: &ReplicatedState) -> Pieces {
     stored.map_or_else(|| (state.snapshot().0)(), Pieces::from)
 }

@@ -47,7 +47,8 @@ pub enum Signal {
     Encoded(Token, Option<Pieces>),
     /// A call that an upgrade has made is answered.
     UpgradeStep(Result<(), CallError>),
-    /// A proposal has waited for the newest level; false if the replica could not catch up in time.
+    /// A proposal needed a higher cluster level than this replica knew, and the read that brings the level up to date
+    /// has ended. The flag is false if the replica could not catch up in time.
     CaughtUp(Propose, Reply<Propose>, bool),
     /// The answer for a client.
     ForClient(Reply<ClientRequest>, Result<LevelStatus, CallError>),
@@ -61,7 +62,7 @@ impl From<Timer> for Signal {
 
 /// Why a replica cannot go on.
 pub(super) enum Halt {
-    /// The node restarts, and reads its directory again.
+    /// The node restarts, and reads its directory again. With `Fault::Stop`, it stops instead.
     Fault(Fault),
     /// A restart would not help. The node keeps running, and reports this cause and remedy.
     Disabled(String),

@@ -4,9 +4,9 @@
 //!   magic 8   [length 4][crc32c 4][bytes] ...   [0 4][crc32c of all bytes 4]
 //! ```
 //!
-//! The content is the length-prefixed metadata in postcard, followed by the state.
-//! A file is written under a temporary name, synced and renamed; then its directory is synced.
-//! The previous snapshot is kept until the next snapshot is written.
+//! The content is the length-prefixed metadata in postcard, followed by the state. A file is written under a temporary
+//! name, synced and renamed; then its directory is synced. The snapshot before the newest one stays as a fallback,
+//! until yet another one is written or a compaction removes it.
 
 use super::config::Config;
 use super::pieces::Pieces;
@@ -81,7 +81,7 @@ pub(super) fn is_newer(bytes: &[u8]) -> bool {
 #[derive(Default)]
 pub(super) struct Decoder {
     expected: Expected,
-    /// The beginning of what is expected.
+    /// The bytes of the `expected` item that have arrived so far.
     partial: Vec<u8>,
     content: Option<StateReader>,
     sum: u32,

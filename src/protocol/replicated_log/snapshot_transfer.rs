@@ -5,9 +5,10 @@
 //!   [length 4][message] [snapshot]        written as far as the other side grants
 //! ```
 //!
-//! The outcome of every transfer is reported to the engine. Until then, the engine pauses replication
-//! to that replica. A snapshot has arrived when the receiver has granted all its bytes again. The engine's next append
-//! would otherwise overtake the last bytes, be rejected, and cause a second snapshot.
+//! The outcome of every transfer is reported to the engine. Until then, the engine pauses replication to that replica.
+//! A snapshot counts as arrived only once the receiver has returned the flow-control credit for all its bytes. If it
+//! were reported earlier, the engine's next append could overtake the last bytes, be rejected, and cause a second
+//! snapshot.
 //!
 //! The sender reads the snapshot's file piece by piece. The receiver builds the new state while the bytes arrive.
 
@@ -317,8 +318,8 @@ struct CatchUp {
 /// snapshots in memory, up to a limit.
 ///
 /// If writes arrive more slowly than the link can carry them, they add less than the snapshot's size during its
-/// transfer. The snapshot itself is outdated by up to half of its size. With that much memory, each such follower needs
-/// only one snapshot.
+/// transfer. When the transfer begins, the entries after the snapshot may already amount to half of its size. The limit
+/// covers both, so each such follower needs only one snapshot.
 #[derive(Default)]
 pub(super) struct CatchUps {
     followers: BTreeMap<u64, CatchUp>,

@@ -40,13 +40,14 @@ pub(super) struct Snapshots {
     estimates: Option<(u64, u64)>,
     is_requested: bool,
     is_compaction_due: bool,
-    /// Whether a snapshot may start that keeps the older files.
+    /// Whether an *ordinary* snapshot may start: one that, unlike a compaction, keeps the previous snapshot and the log
+    /// after it.
     allows_ordinary: bool,
     /// Writes that must be durable before the next snapshot.
     guards: Vec<DiskOp>,
     /// Set while a file is damaged. Holds the writes that repair damaged marker files.
     repairs: Option<Vec<DiskOp>>,
-    /// What follows the own snapshot that is under way.
+    /// What to do once the snapshot that this replica is taking of its own state is durable.
     then: AfterSnapshot,
 }
 
@@ -54,7 +55,8 @@ struct PendingSnapshot {
     token: Token,
     /// The next disk operations; `None` if the disk had no space for the snapshot.
     steps: Option<SnapshotFile>,
-    /// All bytes of an adopted snapshot, in case the disk has no space. An own snapshot is taken anew instead.
+    /// All bytes of an adopted snapshot, or of one that repairs damage, for a retry if the disk has no space. An
+    /// ordinary snapshot or a compaction is taken anew instead.
     again: Option<Encoder>,
     meta: SnapshotMeta,
     then: AfterSnapshot,
@@ -111,7 +113,8 @@ impl Snapshots {
         self.config.snapshot_bytes.max(self.state_bytes / 2)
     }
 
-    /// Returns how many bytes of entries may stay in memory, if snapshots are too rare to enforce that limit.
+    /// Returns the size to which the entry cache is trimmed between the rare snapshots of a large state. `None` if
+    /// snapshots are frequent enough to bound the cache by themselves.
     pub(super) fn cache_limit(&self) -> Option<u64> {
         (self.interval() > self.config.snapshot_bytes).then(|| 2 * self.config.snapshot_bytes)
     }
@@ -150,7 +153,8 @@ impl Snapshots {
         self.writing.is_some() && !self.is_writing()
     }
 
-    /// Makes a snapshot due that replaces all earlier files. A leader's snapshot that was refused comes first.
+    /// Makes a snapshot due that replaces all earlier files. If the disk had no space for a leader's snapshot, that one
+    /// is retried first.
     pub(super) fn compact(&mut self, cx: &mut Context<'_, impl Host>) {
         self.write_again(cx);
         self.is_compaction_due = true;
@@ -187,13 +191,15 @@ impl Snapshots {
         self.is_requested = true;
     }
 
-    /// Makes a snapshot due that replaces damaged files. `write` repairs a small one.
+    /// Makes a snapshot due that replaces damaged files. If the damaged file is `FORMAT`, `IDENTITY` or `EXTENT`,
+    /// `write` is the operation that rewrites it.
     pub(super) fn repair(&mut self, write: Option<DiskOp>) {
         let repairs = self.repairs.get_or_insert_default();
         repairs.extend(write.filter(|write| !repairs.contains(write)));
     }
 
-    /// Takes a snapshot once enough was applied, or if a new member needs one.
+    /// Takes a snapshot if enough entries were applied, if a follower needs a newer one, or if a snapshot, a compaction
+    /// or a repair was requested.
     pub(super) fn take_if_due(
         &mut self,
         state: &ReplicatedState,

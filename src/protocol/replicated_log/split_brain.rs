@@ -114,7 +114,8 @@ fn stop_as_copy(cause: &str) -> Halt {
 }
 
 impl SplitBrainGuard {
-    /// Takes the file of a directory that holds the data of `cluster`.
+    /// Loads the `fence` from the file `FENCE` of a directory that belongs to `cluster`. A fence of another cluster is
+    /// ignored.
     ///
     /// # Errors
     /// The replica is fenced.
@@ -252,7 +253,8 @@ impl SplitBrainGuard {
         self.load(Some(fence), Some(cluster))
     }
 
-    /// Reduces the claim to that of a replica that serves nothing. `cluster` is its id, if it has not told one.
+    /// Reduces the claim to that of a replica that serves nothing. `cluster` is the cluster id to announce if neither
+    /// an earlier claim nor the directory has one.
     pub(super) fn retire(&mut self, cluster: Option<u64>, cx: &mut Context<'_, impl Host>) {
         let fence = self.fence.as_ref().filter(|fence| fence.cause.is_some());
         let cluster = self.own.as_ref().and_then(|own| own.cluster).or(self.loaded).or(cluster);

@@ -45,7 +45,7 @@ const OUTCOMES_FEW: usize = 10_000;
 /// The result of applying an entry.
 #[derive(Debug, PartialEq)]
 pub(super) enum ApplyOutcome {
-    /// A command's reply: of this entry, or the first with its key.
+    /// The position and the reply of a command. For a retry with an idempotency key, those of the first request.
     Replied(LogId, Bytes),
     /// A broadcast, to be delivered.
     Deliver(EntryHeader, Batch),
@@ -90,9 +90,10 @@ pub(super) struct ReplicatedState {
 /// Which release's rules apply to the entries that the first release has written. See
 /// [`super::old_data::first_release`].
 enum FirstReleaseReplay {
-    /// The machines have the right state.
+    /// The current rules apply, and the machines need no conversion.
     Current,
-    /// No newer entry has chosen yet.
+    /// The entries so far may come from the first release or from a later one. Both rule sets run side by side, until
+    /// an entry that only a later release writes decides between them.
     Undecided {
         first: Box<FirstRelease>,
         /// Today's machines could not read the snapshot.
@@ -137,7 +138,8 @@ impl SnapshotContent {
         self.readers.is_empty().then(|| self.bytes.clone())
     }
 
-    /// Returns the machine of one channel at `index`. `empty` has had no command.
+    /// Restores the machine of one channel from this snapshot, which was taken at `index`. `empty` must be a new
+    /// machine of that channel.
     pub(super) fn into_machine(
         self,
         channel: Kind,
@@ -297,7 +299,8 @@ impl ReplicatedState {
     ) -> Result<ApplyOutcome, String> {
         let Some((token, channel, body)) = fence::unwrap(channel, body) else { return self.undecodable() };
         let level = self.rules.level;
-        // The key comes first: a repeated request gets its outcome, even if the lock has ended since.
+        // Check the idempotency key before the fencing token: a retry gets its first outcome, even if the lock has been
+        // lost since.
         match key.as_ref().map_or(Ok(None), |key| self.outcomes.repeated(key, level)) {
             Ok(None) => {}
             Ok(Some((at, reply))) => return Ok(ApplyOutcome::Replied(at, reply)),
@@ -342,7 +345,8 @@ impl ReplicatedState {
         Ok(ApplyOutcome::Replied(at, Bytes::new()))
     }
 
-    /// Handles an entry that cannot be decoded. Level 1 must skip it, because the releases have done so.
+    /// Handles an entry that cannot be decoded. The releases of level 1 skipped such entries, so a replay at that level
+    /// must skip them too. At higher levels, the replica stops.
     fn undecodable(&self) -> Result<ApplyOutcome, String> {
         if self.rules.level > 1 {
             return Err(undecodable(self.applied));
@@ -424,7 +428,7 @@ impl ReplicatedState {
         self.outcomes.get(key)
     }
 
-    /// Whether keys are remembered that are to be forgotten some day.
+    /// Returns whether any idempotency keys are stored. Only then does the leader append the entries that expire them.
     pub(super) fn has_outcomes(&self) -> bool {
         self.outcomes.len() > 0
     }
@@ -513,7 +517,8 @@ impl ReplicatedState {
         self.machines.get(&channel).map(|machine| machine.query(self.applied, query))
     }
 
-    /// A hash of everything that the log determines.
+    /// Returns the hash that replicas compare. It covers the applied index, the proposal numbers, the outcomes, the
+    /// broadcasts, the machines and the rules, but not the members.
     pub(super) fn hash(&self) -> u64 {
         let sessions = self.sessions.iter().fold(self.applied, |hash, (node, (incarnation_number, last))| {
             mix(hash ^ mix(node.0 ^ mix(incarnation_number.0)) ^ last)

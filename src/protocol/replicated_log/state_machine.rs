@@ -104,9 +104,10 @@ pub trait StateMachine: Typed + Send {
     /// This method must not panic on any input.
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes;
 
-    /// Returns slow work that [`StateMachine::apply`] would otherwise do for `command`, which is the next one. The log runs
-    /// it on the worker pool first, and goes on sending heartbeats. The result of `apply` must not depend on that, because
-    /// the log leaves it out where no heartbeat is at stake.
+    /// Returns slow work that [`StateMachine::apply`] would otherwise do for `command`, which is the next one. The log
+    /// runs it on the worker pool first, and goes on sending heartbeats. The result of `apply` must not depend on
+    /// whether the work has run, because the log skips it when no heartbeat could be delayed: without a leader, or
+    /// without peers.
     fn preparation(&self, _command: &[u8]) -> Option<Preparation> {
         None
     }
@@ -132,7 +133,8 @@ pub trait StateMachine: Typed + Send {
         1
     }
 
-    /// Returns whether `command` may need more space. The log asks only while disks are full, and refuses such commands.
+    /// Returns whether `command` may need more space. The log asks only while the voters lack disk space. It holds such
+    /// commands back while a compaction may free space, and refuses them otherwise.
     fn needs_room(&self, _command: &[u8]) -> bool {
         true
     }
@@ -142,7 +144,8 @@ pub trait StateMachine: Typed + Send {
         0
     }
 
-    /// Returns the name of a memory budget, with its used and its allowed bytes, for the warning before its end.
+    /// Returns the name of a memory budget, with its used and its allowed bytes. The log warns when the budget is
+    /// nearly used up.
     fn budget(&self) -> Option<(&'static str, u64, u64)> {
         None
     }
@@ -151,8 +154,8 @@ pub trait StateMachine: Typed + Send {
     /// the level rises. All replicas have the same level at an entry, so results may depend on it.
     fn set_level(&mut self, _level: u8) {}
 
-    /// Returns whether the hash of the replicated state omits this machine. A machine that earlier releases lack does
-    /// so until its first command, so that the hashes of all versions agree.
+    /// Returns whether the hash of the replicated state omits this machine. A machine that earlier releases lack must
+    /// return true until its first command, so that the hashes of all versions agree.
     fn is_absent(&self) -> bool {
         false
     }
@@ -168,7 +171,8 @@ pub trait StateMachine: Typed + Send {
         false
     }
 
-    /// Returns why the state can no longer be trusted. The log checks this after each entry, and disables the replica.
+    /// Returns why the state can no longer be trusted. The log checks this after each command of this machine, and
+    /// disables the replica if there is a reason.
     fn failure(&self) -> Option<&'static str> {
         None
     }

@@ -1,7 +1,7 @@
 //! Raises the cluster level and changes the replicated limits.
 //!
-//! [`Upgrade`] serves an operator's request. [`AutomaticRaise`] lifts a cluster of an old release without one. Both run
-//! the steps of a [`LevelRaise`].
+//! [`Upgrade`] serves an operator's request. [`AutomaticRaise`] raises the level of a cluster from an old release
+//! without such a request. Both run the steps of a [`LevelRaise`].
 
 use super::calls::{LevelRequest, Propose, ReadOutcome};
 use super::group::{Group, is_connected};

@@ -32,9 +32,11 @@ pub(super) const DIR: &str = "log";
 const BATCH_BYTES_MAX: u64 = 4 << 20;
 /// Maximum overhead of a record, in bytes.
 const RECORD_BYTES: u64 = 40;
-/// Zeros that a small batch writes ahead. A segment gets none before it has this length.
+/// The bytes of zeros that a small batch writes after its records, to make later syncs faster. This begins only once
+/// the segment's records have reached this length.
 const AHEAD_BYTES: u64 = 256 << 10;
-/// Larger batches would gain less than the second write of each block costs.
+/// The largest batch that writes zeros ahead. For larger batches, writing each block twice would cost more than the
+/// faster sync saves.
 const SMALL_BATCH_BYTES: usize = 32 << 10;
 
 /// The file of a segment.
@@ -76,11 +78,11 @@ pub(super) struct Wal {
     end: WalPosition,
     /// The part of the current segment that is known to be allocated, and has no zeros written yet.
     unwritten: Range<u64>,
-    /// The last index before `end`.
+    /// The index of the last entry before the position `end`.
     last: u64,
     /// The end of the last durable batch.
     synced: WalPosition,
-    /// Segments that are there, and the highest index in each.
+    /// The segments of the log, oldest first, each with the highest entry index in it.
     live: Vec<(u64, u64)>,
     /// The newest hard state among the written records. A waiting one may commit entries that are not written yet.
     hard: DurableState,

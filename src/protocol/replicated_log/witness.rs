@@ -57,8 +57,9 @@ struct MarkReport {
 pub(super) struct OwnView {
     /// `None` while the replica has no state.
     pub(super) applied: Option<u64>,
-    /// Whether the peer's node is not a member in the state. Its marks of earlier epochs are then not excused, because
-    /// it had no say when this directory's loss was accepted.
+    /// Whether the peer's node is not a member in the state. A new epoch normally makes the marks of earlier epochs
+    /// acceptable. That does not hold for such a peer, because it was not asked when this directory was allowed to
+    /// continue despite a possible loss.
     pub(super) is_stranger: bool,
 }
 
@@ -215,7 +216,8 @@ impl Witness {
         if has_passed && self.doubt().is_none() { &self.encoded_mark } else { &[] }
     }
 
-    /// Returns the body of a position or a standing for the `replica` on `node`.
+    /// Returns the encoded `MarkReport` for the `replica` on `node`, which is the body of a `Position` or `Standing`
+    /// message.
     pub(super) fn mark_report_for(&self, node: NodeId, replica: u64, replaced_at: Option<u64>) -> Vec<u8> {
         let own = self.record.lineage.mark().filter(|_| !self.mark_for(node).is_empty());
         let seen = self.record.marks.get(&replica).map(|mark| (replica, *mark));

@@ -38,7 +38,7 @@ pub(super) enum Doubt {
     Restored,
     /// A peer has seen a later state of it.
     RolledBack,
-    /// That peer has joined since, so the directory lists too few members.
+    /// A peer that joined after this directory's state has seen a later state, so the directory lists too few members.
     Outgrown,
 }
 
