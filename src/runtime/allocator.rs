@@ -29,9 +29,10 @@ pub fn use_one_arena() {
 
 /// Lets glibc keep up to 16 MiB of freed memory, so that a stream of blocks reuses its pages.
 ///
-/// It keeps twice the largest buffer that was ever freed (see `M_MMAP_THRESHOLD` in `man mallopt`). With blocks of 1 MiB
-/// that is less than one transfer holds, and each block would fault its pages in again. Setting the limit itself would
-/// end that rule for the program's larger buffers.
+/// glibc keeps freed memory up to twice the size of the largest buffer that was ever freed (see `M_MMAP_THRESHOLD` in
+/// `man mallopt`). With blocks of 1 MiB, that is less than one transfer uses, and each block would fault its pages in
+/// again. So this function allocates and frees 8 MiB once. Setting the limit with `mallopt` instead would switch off
+/// the automatic adjustment, which the program's larger buffers need.
 #[cfg(feature = "ring")]
 pub(crate) fn keep_freed_blocks() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(8 << 20)));

@@ -36,7 +36,7 @@ pub(super) struct CallQueues {
 #[derive(Default)]
 struct QueuedCalls {
     last_number: u64,
-    /// With their deadlines.
+    /// The calls that have not been sent yet, each with its deadline.
     waiting: BTreeMap<Ticket, (AnyCall, Time)>,
     sent: BTreeMap<Ticket, AnswerReceiver>,
 }
@@ -69,7 +69,7 @@ impl CallQueues {
     /// Passes the calls of a queue to `send`, until one has to wait. `send` runs under the lock, so it must run no
     /// component.
     pub(super) fn advance(&self, component: Kind, mut send: impl FnMut(AnyCall, Time) -> Attempt) {
-        // Their destructors are the user's code, so they run after the lock is released.
+        // Dropping a call runs the user's code, so the refused calls are kept here until the lock is released.
         let mut refused: Vec<AnyCall> = Vec::new();
         let mut calls = self.calls();
         while let Some((ticket, (call, deadline))) =
@@ -108,7 +108,7 @@ impl QueuedCall {
         let mut calls = self.queues.calls();
         let (_unsent, answered) = (calls.waiting.remove(&self.ticket), calls.sent.remove(&self.ticket));
         self.queues.has_calls.store(!calls.waiting.is_empty(), Ordering::SeqCst);
-        // The call's destructor is the user's code.
+        // Dropping `_unsent` runs the user's code, so release the lock first.
         drop(calls);
         answered
     }

@@ -10,9 +10,9 @@ use std::marker::PhantomData;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long a thread polls. An answer that takes longer counts as a miss.
+/// How long a thread busy-waits for an answer before it sleeps. An answer that takes longer counts as a *miss*.
 const POLL_TIME: Duration = Duration::from_micros(200);
-/// After many misses, a thread polls once in so many waits.
+/// Upper limit of the backoff: the number of waits for which a thread skips polling after a miss.
 const PAUSE_MAX: u32 = 1024;
 
 /// The future answer to a [typed call](crate::component::Call).
@@ -78,7 +78,8 @@ struct OpenCall {
 #[derive(Default)]
 struct CallTable {
     next: u64,
-    /// Many calls are answered before the next one opens, and so never enter the two trees.
+    /// The most recent call. It moves to `open` and `deadlines` only when necessary: many calls are answered before the
+    /// next one opens, and so avoid the cost of both trees.
     newest: Option<(Token, OpenCall)>,
     open: BTreeMap<Token, OpenCall>,
     deadlines: BTreeSet<(Time, Token)>,
@@ -169,7 +170,7 @@ thread_local! {
 /// Decides which waits of a thread begin with polling.
 #[derive(Clone, Copy, Default)]
 struct PollBackoff {
-    /// The waits without polling that follow a miss.
+    /// How many waits skip polling after a miss. Grows with each miss, and shrinks with each answer that comes in time.
     pause: u32,
     left: u32,
 }
@@ -188,7 +189,7 @@ impl PollBackoff {
     }
 }
 
-/// Returns when `has_arrived` holds, or when the thread should rather sleep.
+/// Busy-waits until `has_arrived` returns true, for at most `POLL_TIME`. Returns at once while the thread backs off.
 ///
 /// Waking a thread takes a good part of a round trip to a nearby node. So a thread whose answers come quickly stays
 /// awake, and yields its core between two checks. A thread whose answers come late, for example on a busy machine,

@@ -39,13 +39,14 @@ counters! {
     panics,
     /// Panics in jobs.
     job_panics,
-    /// Inputs that were skipped because their component failed on them twice.
+    /// Inputs that were skipped because their component failed on them twice, and reports of messages that could not be
+    /// decoded or sent.
     dead_letters,
     /// Blocks from peers for a component that this node does not have.
     unknown_kind,
     /// Stream messages that were malformed or exceeded the granted credit.
     malformed_streams,
-    /// Client connections closed immediately, because of the client limit or a lack of threads.
+    /// Client connections closed immediately, because of a socket error, a lack of threads or the incarnation's end.
     clients_refused,
     /// Items for a component that this node does not have.
     unaddressed,

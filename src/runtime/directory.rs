@@ -48,7 +48,8 @@ pub(super) struct Overlay {
     dir: PathBuf,
     /// Files that were written or (`None`) removed.
     changed: BTreeMap<String, Option<Vec<u8>>>,
-    /// Further names of unchanged files, each with the name on the disk. These files may be too large for the memory.
+    /// Maps the new name of a renamed or linked file to its name on the disk. The content is not copied into `changed`,
+    /// because it may be too large for the memory.
     aliases: BTreeMap<String, String>,
 }
 

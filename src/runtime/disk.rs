@@ -7,10 +7,10 @@
 //! `Replace` writes a temporary file, syncs it, renames it and syncs the
 //! directory, so a crash leaves the old content or the new one.
 //!
-//! Files that are written stay open from one operation to the next ([`OpenFiles`]):
-//! opening a file costs more than a write. The only visible effect is that a sync
-//! also reports the kernel's write errors since the file was opened. If somebody removes, moves or replaces an open file,
-//! its next operation fails: the next start would not find that data.
+//! Files that are written stay open from one operation to the next ([`OpenFiles`]), because opening a file costs more
+//! than a write. A sync therefore also reports the kernel's write errors since the file was opened. If somebody
+//! removes, moves or replaces an open file, the next start would not find its data. So the next write or sync of that
+//! file fails.
 //!
 //! **No room.** A full disk, a lack of inodes and an exceeded quota all give `StorageFull`. An operation that begins or
 //! replaces a file may use the node's [`Reserve`]. `Allocate` and the growth of a file never do.
@@ -62,7 +62,8 @@ pub(super) fn make_dir(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
         other => other?,
     }
-    // The callers repeat this function if it lacks room. The directory would then exist, and seem to be durable.
+    // Callers retry this function after an error of the kind `StorageFull`. If the sync has failed, the retry would
+    // find the directory and succeed, although the directory is not durable. So hide the kind of the sync's error.
     sync_dir(dir.parent().unwrap_or(dir)).map_err(io::Error::other)
 }
 
@@ -97,10 +98,11 @@ fn write_synced(file: &File, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Writes the file again in its place, if it has this content already. A torn write then changes nothing.
+/// Overwrites and syncs the file in place, if it holds exactly `bytes` already. A torn write then changes nothing.
+/// Returns `None` if the content differs or cannot be read.
 ///
-/// At a start, components replace large files by equal ones, because an earlier sync may have failed. A full disk has
-/// no room for a second copy.
+/// At a start, components rewrite large files with the same content, because an earlier sync may have failed. On a full
+/// disk, there is no room for the temporary copy that an atomic replacement needs.
 fn rewrite_if_equal(path: &Path, bytes: &[u8]) -> Option<io::Result<()>> {
     let is_equal = fs::metadata(path).ok()?.len() == bytes.len() as u64 && fs::read(path).ok()? == bytes;
     is_equal.then(|| write_synced(&File::options().write(true).open(path)?, bytes))
@@ -121,7 +123,7 @@ fn rename(dir: &Path, from: &str, to: &str) -> io::Result<()> {
     if to.is_dir() { Err(ErrorKind::IsADirectory.into()) } else { fs::rename(from, to) }
 }
 
-/// The file with which a component holds room back. See [`DiskOp::Allocate`].
+/// The name of the file with which a component reserves disk space. See [`DiskOp::Allocate`].
 const BALLAST: &str = "ballast";
 /// Maximum number of files kept open per component.
 const OPEN_MAX: usize = 8;
@@ -263,9 +265,11 @@ impl OpenFiles {
 /// The device and the inode of a file.
 type FileId = (u64, u64);
 
-/// Identifies the file at `path`, with `at` as the working directory. With an empty path, it identifies the open file `at`.
+/// Returns the id of the file at `path`, relative to the directory `at`. With an empty path, returns the id of the open
+/// file `at`.
 fn file_id(at: impl AsFd, path: &Path) -> io::Result<FileId> {
-    // After a look at its times, Linux gives a file a new time at the very next write, which costs a write of its inode.
+    // Once a file's timestamps have been queried, Linux updates them at the very next write, which costs a write of the
+    // inode. So ask only for the inode number.
     #[cfg(target_os = "linux")]
     {
         use rustix::fs::{AtFlags, StatxFlags, makedev, statx};
@@ -328,8 +332,8 @@ fn files_among(entries: impl Iterator<Item = io::Result<fs::DirEntry>>) -> io::R
     Ok(files)
 }
 
-/// Fails if the file system of `dir` has become read-only after an error. It may still call itself writable then, and
-/// only a new file shows the truth. That file has no name, so nothing remains of it.
+/// Fails if the file system of `dir` has become read-only after an error. Such a file system may still report that it
+/// is writable, so the check tries to create a file. That file has no name (`O_TMPFILE`), so nothing remains of it.
 fn check_writable(dir: &Path) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {

@@ -1,8 +1,9 @@
 //! Disk space: preallocation, a reserve for a full disk, and how the node notices that the disk is full.
 //!
-//! `fallocate` does that on ext4, XFS and btrfs. Others lack it, such as ext3 and NFS 3, and ZFS answers it with a sparse
-//! file. That is harmless for data: the later write reports a full disk. But a sparse file frees nothing when it is deleted,
-//! so a file that holds room back is filled there.
+//! `fallocate` preallocates space on ext4, XFS and btrfs. Other file systems lack it, such as ext3 and NFS 3, and ZFS
+//! only makes a sparse file. That is harmless for data files: the later write reports a full disk. But deleting a
+//! sparse file frees nothing. So on those file systems, a file whose purpose is to reserve space is filled with random
+//! bytes.
 
 use super::transport::private;
 use crate::component::{DiskDone, DiskOp};
@@ -17,13 +18,15 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const WRITE_BYTES: u64 = 1 << 20;
-/// The folder in the node's directory. No component can use a name that ends in `~`.
+/// The reserve's folder in the node's directory. No component can use a name that ends in `~`.
 const FOLDER: &str = "reserve~";
 const FILES: usize = 16;
-/// This many files are lent only to operations that free as much as they use, such as the replacements at a start.
+/// The last files of the reserve are deleted only for operations that free as much space as they use, such as the
+/// replacements at a start. This is their number.
 const KEPT_FILES: usize = 4;
 const FILE_BYTES: u64 = 64 << 10;
-/// A component that waits for room tries again within this time. An older refusal says nothing about the present.
+/// How long a write that failed for lack of space counts as evidence of a full disk. A component that waits for space
+/// retries within this time, so an older failure says nothing about the present.
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Sets the length of a file. New bytes are zeros, and have their space if the file system can preallocate.
@@ -80,10 +83,11 @@ fn check_room(file: &File, bytes: u64) -> io::Result<()> {
 /// A few files that hold back inodes and space, so that a node on a full disk can start and can delete.
 ///
 /// A start replaces some small files, and a deletion may need a new folder or log segment before it frees anything.
-/// Such an operation gets the reserve, file by file. New data cannot use it up: space for data is allocated only
-/// while the reserve is complete.
+/// If such an operation finds the disk full, the reserve's files are deleted one by one until it succeeds. New data
+/// cannot use up the reserve: space for data is allocated only while the reserve is complete.
 ///
-/// A snapshot of the file system keeps the blocks of deleted files, so the reserve frees nothing while it is in one.
+/// A snapshot of the file system keeps the blocks of deleted files. So deleting the reserve's files frees nothing while
+/// a snapshot contains them.
 ///
 /// The files are the reserve's only state, so it also survives a crash.
 #[derive(Clone, Debug)]
@@ -94,7 +98,8 @@ impl Reserve {
         Reserve(node_dir.join(FOLDER))
     }
 
-    /// Repeats `act` with more and more of the reserve, as long as `act` lacks room.
+    /// Calls `act`. Each time it fails for lack of space, deletes one more file of the reserve and retries. Leaves the
+    /// last `KEPT_FILES` files alone.
     pub(super) fn lend<T>(&self, act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         self.lend_files(FILES - KEPT_FILES, act)
     }
@@ -108,7 +113,7 @@ impl Reserve {
     ) -> io::Result<()> {
         let gives_back = fs::metadata(path).is_ok_and(|old| bytes <= old.len().next_multiple_of(512).min(FILE_BYTES));
         let done = if gives_back { self.lend_files(FILES, act) } else { self.lend(act) };
-        // The old content has made room.
+        // Replacing the file has freed the space of its old content, so the reserve may fit again.
         self.refill();
         done
     }
@@ -137,7 +142,8 @@ impl Reserve {
         !made.is_err_and(|error| lacks_room(&error))
     }
 
-    /// Gives space to the files that have none: the release 0.3.0 left them so on file systems without preallocation.
+    /// Fills the reserve's files if they are sparse. Release 0.3.0 left them sparse on file systems without
+    /// preallocation.
     pub(super) fn fill_sparse_files(&self) {
         for file in (0..FILES).filter_map(|number| fs::File::options().write(true).open(self.file(number)).ok()) {
             // A file that finds no room still reserves its inode.

@@ -82,7 +82,7 @@ impl EventBus {
         queue(change);
     }
 
-    /// Returns whether `incarnation` is currently connected.
+    /// Returns whether `incarnation` is known and has not ended. That also holds while its link is reconnecting.
     pub(super) fn is_linked(&self, incarnation: Incarnation) -> bool {
         self.state().members.current(incarnation).is_some()
     }

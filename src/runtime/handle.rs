@@ -31,7 +31,8 @@ use std::time::{Duration, Instant};
 
 /// Timeout for a component to describe its state.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same timeout on a thread that runs a component. That component cannot answer while its thread waits.
+/// Replaces `DESCRIBE_TIMEOUT` if the caller's thread is running a component. That component cannot answer while its
+/// thread waits, so the timeout is short.
 const DESCRIBE_HERE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The first and the longest pause of a future that waits for room in a mailbox, or for the end of a restart.
@@ -93,10 +94,11 @@ impl Handle {
     /// Asks the delivery component `via` to broadcast `batch` on the channel
     /// `from`. Blocks like [`Handle::send_input`].
     ///
-    /// Requests are counted per incarnation, channel and target, in the order in which the delivery component
-    /// receives them. `number` is called with the current incarnation exactly when the batch's position is fixed.
-    /// These calls never overlap, so the caller can count in `number`. The closure may take locks, but must not
-    /// call the node. Components may run on this thread afterwards, so do not hold a lock that a component needs.
+    /// The delivery component numbers the requests per incarnation, channel and target, in the order in which it
+    /// receives them. So that the caller can keep the same count, `number` is called with the current incarnation under
+    /// the lock that orders the batches in the mailbox: two calls of `number` never overlap. The closure may take
+    /// locks, but must not call the node. Components may run on this thread afterwards, so do not hold a lock that a
+    /// component needs.
     ///
     /// # Errors
     /// [`Stopped`]; `number` was not called.
@@ -157,8 +159,8 @@ impl Handle {
         self.node().event_bus.subscribe(wanted, &self.node().counts)
     }
 
-    /// Returns a readable description of every component's state. Components that do not answer within
-    /// five seconds are marked in the result.
+    /// Returns a readable description of every component's state. Components that do not answer within five seconds
+    /// (100 ms if this thread is running a component) are marked in the result.
     pub fn inspect(&self) -> Vec<(ComponentName, Inspection)> {
         let described = self.describe(ErasedInput::Inspect);
         let Ok(live) = self.node().current() else { return Vec::new() };
@@ -180,7 +182,8 @@ impl Handle {
         all
     }
 
-    /// Returns each component's name, number of waiting inputs, and number of restarts. Waits for no component.
+    /// Returns each component's name, number of waiting inputs, and number of restarts. Sends no input to the
+    /// components, so a busy one does not delay the result. Blocks while the node restarts.
     pub fn mailboxes(&self) -> Vec<(ComponentName, u64, u64)> {
         let Ok(live) = self.node().current() else { return Vec::new() };
         let names = self.node().stack.factories.iter().map(|factory| factory.manifest().name);
@@ -188,7 +191,7 @@ impl Handle {
         rows.map(|(name, it)| (name, it.pending() as u64, it.restarts.load(Ordering::Relaxed) as u64)).collect()
     }
 
-    /// Whether a write has just found no room on the disk or in the user's quota.
+    /// Whether some component's latest write failed within the last 10 s because the disk or the user's quota is full.
     pub(crate) fn has_refused_write(&self) -> bool {
         self.node().refusals.is_full()
     }
@@ -260,7 +263,8 @@ impl Handle {
         self.node().counts.read()
     }
 
-    /// Returns the most recent inputs on which a component failed twice.
+    /// Returns the most recent dead letters: inputs on which a component failed twice, and messages that could not be
+    /// decoded or sent.
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
         self.node().dead_letters.list()
     }
@@ -270,7 +274,8 @@ impl Handle {
         matches!(self.node().now(), NodePhase::Restarting)
     }
 
-    /// Returns whether the node has stopped or is stopping.
+    /// Returns whether the node has stopped or is stopping. During a restart, this waits for the outcome. A thread that
+    /// runs a component or tasks cannot wait, and gets `true` then.
     pub fn has_stopped(&self) -> bool {
         self.node().current().is_err()
     }
@@ -293,14 +298,15 @@ impl Handle {
         let mut result = self.shared.result.lock().unwrap_or_else(PoisonError::into_inner);
         let supervisor = self.shared.supervisor.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(supervisor) = supervisor {
-            // The supervisor runs no code of components.
+            // The supervisor constructs the components, but runs none of their steps. If it panics, the result is `Ok`.
             *result = Some(supervisor.join().unwrap_or(Ok(())));
         }
         result.clone().unwrap_or(Ok(()))
     }
 
-    /// Like [`Handle::call_later`], but the component runs only when the [`GatheredCalls`] is dropped. Only the first
-    /// call of a batch returns one.
+    /// Like [`Handle::call_later`], but only queues the call, so that one run of the component handles a batch of
+    /// calls. The first call of a batch returns a [`GatheredCalls`], and dropping that runs the component. If the batch
+    /// or the mailbox is full, the component runs at once.
     pub(crate) fn call_gathered(&self, call: AnyCall, timeout: Duration) -> (AnswerReceiver, Option<GatheredCalls>) {
         let (to, now, mut gathered) = (call.to(), self.now(), None);
         let answered = open_and_send_with(self.node(), to, (now, timeout, SLACK), |live, to, reply_to, waiter| {
@@ -322,7 +328,7 @@ fn send_call(node: &NodeShared, call: AnyCall, timeout: Duration) -> AnswerRecei
     })
 }
 
-/// The start of a call, its timeout, and the slack for which its caller waits beyond the timeout.
+/// A call's start time, its timeout, and its slack: the extra time for which the caller waits after the timeout.
 type Times = (Time, Duration, Duration);
 
 /// Opens a call and sends it. Blocks like [`Handle::send_input`].
@@ -345,7 +351,8 @@ fn open_and_send_with(
     times: Times,
     send: impl FnOnce(&ActiveIncarnation, usize, ReplyTo, Waiter),
 ) -> AnswerReceiver {
-    // A restart waits for the threads of its components, so a callback that hangs can hold it up for ever.
+    // A restart joins the threads of the old components, so a callback that hangs can block it for ever. Therefore wait
+    // for the restart only as long as the call's timeout.
     if !node.await_restart(times.1) {
         return AnswerReceiver::failed(CallError::NotReady);
     }
@@ -369,7 +376,7 @@ fn open(node: &NodeShared, (now, timeout, slack): Times) -> (ReplyTo, AnswerRece
     (ReplyTo { component: ReplyTo::USER, token }, answered)
 }
 
-/// Sends a task's call, and leaves the run of its component for later.
+/// Puts a task's call into the mailbox. The component runs later, after the other ready tasks have been polled.
 fn gather(live: &ActiveIncarnation, to: usize, call: ErasedInput) {
     // Do not use `Mailbox::promise_run` here. Other threads would rely on that promise, and a task that blocks would
     // delay their calls.
@@ -451,8 +458,8 @@ impl Caller {
         send_call(&node, call, timeout)
     }
 
-    /// Sends a call as soon as the node runs and the mailbox has room, after the calls that wait for that already. Never
-    /// blocks the thread.
+    /// Sends a call as soon as the node runs and the mailbox has room. Earlier calls that are waiting for the same
+    /// component go first. Never blocks the thread.
     pub(crate) async fn send_when_free(&self, mut call: AnyCall, timeout: Duration) -> AnswerReceiver {
         let (to, deadline): (Kind, Time) = (call.to(), self.now() + timeout);
         if !self.queues.has_calls(to) {

@@ -45,7 +45,8 @@ pub enum DirError {
     },
 }
 
-/// A start uses the [`Reserve`]. So if it still lacks room, deleting the reserve's files has probably freed nothing.
+/// Adds advice to an error that reports a full disk. The start has tried the [`Reserve`] already, so deleting the
+/// reserve's files has probably freed nothing, as happens if a snapshot of the file system contains them.
 fn with_remedy(error: io::Error) -> io::Error {
     if !lacks_room(&error) {
         return error;

@@ -67,9 +67,10 @@ impl ControlGroups {
         accounts.min().map(|(limit, used)| 100.0 * used as f64 / limit as f64)
     }
 
-    /// Returns the process's group and all groups above it. Version 2 has no name for its controller.
+    /// Returns the process's group and all its ancestors. For cgroup version 2, `controller` is the empty string.
     ///
-    /// A container may see its own group at the top, under a path of the host. The lower groups then have no files.
+    /// In a container, the process's own group may be mounted as the root, while `/proc/self/cgroup` shows its path on
+    /// the host. Then only the root has files, and the other returned paths do not exist.
     fn groups(&self, controller: &str) -> impl Iterator<Item = &Path> + use<'_> {
         let path = self.membership.lines().find_map(|line| {
             let (controllers, path) = line.split_once(':')?.1.split_once(':')?;

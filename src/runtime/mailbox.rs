@@ -15,7 +15,7 @@
 //! to a `RunMode::Inline` component therefore processes the mailbox itself:
 //!
 //! 1. Always send the item through the channel first. The single queue keeps each producer's items in order.
-//! 2. `try_lock` the cell. If that fails, the thread that runs the component will handle the item.
+//! 2. `try_lock` the *cell*, the mutex around the component. If that fails, the lock's holder will handle the item.
 //! 3. Drain the mailbox and unlock the cell.
 //! 4. Check the mailbox again. If it contains items, return to step 2.
 //!
@@ -57,19 +57,19 @@ const DEPTH_MAX: u32 = 3;
 const ROUNDS_MAX: usize = 4;
 /// Maximum number of items sent together that are handled inline. More items justify waking the thread.
 const INLINE_ITEMS_MAX: usize = 8;
-/// Maximum number of items that wait for a run together.
+/// Number of pending items at which `Mailbox::gather` stops batching, and runs the component.
 const GATHERED_ITEMS_MAX: usize = 128;
 /// Maximum number of items handled between two flushes.
 const DRAIN_ITEMS_MAX: usize = 256;
 /// Maximum bytes of blocks and batches handled between two flushes. Without this limit, acknowledgements would
 /// wait for a whole window.
 const DRAIN_BYTES_MAX: usize = 256 << 10;
-/// How often a component that consumes batches shows its progress to all deliveries.
+/// Minimum time between two progress reports of a consumer to the delivery components; see `show_progress`.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Mailbox {
     sender: flume::Sender<ErasedInput>,
-    /// Read only while the cell is locked.
+    /// Only the thread that has locked the cell takes items out. Any thread may check whether the channel is empty.
     pub(super) receiver: flume::Receiver<ErasedInput>,
     /// The component's thread, which parks while the mailbox is empty. Set before the first item can arrive.
     thread: OnceLock<Thread>,
@@ -175,8 +175,9 @@ impl Mailbox {
         self.run_or_wake(router, sent);
     }
 
-    /// Sends an external sender's item, and leaves it for a run together with later items. If the result is true,
-    /// somebody must call [`Mailbox::run_gathered`] soon.
+    /// Queues an external sender's item without running the component, so that one run can handle it together with
+    /// later items. If the result is true, somebody must call [`Mailbox::run_gathered`] soon. If it is false, too many
+    /// items were pending, and the component has been run or woken already.
     pub(super) fn gather(&self, router: &impl Router, item: ErasedInput) -> bool {
         // This thread may be the one that has promised to run the component. If gathered items could fill the mailbox,
         // it would wait for room that only its own run can make. So run the component before that happens.
@@ -190,7 +191,8 @@ impl Mailbox {
         true
     }
 
-    /// Returns whether the sender must call [`Mailbox::run_gathered`], because no other has promised that.
+    /// Makes the caller responsible for calling [`Mailbox::run_gathered`]. Returns false if another sender is
+    /// responsible already.
     pub(super) fn promise_run(&self) -> bool {
         !self.is_gathering.swap(true, Ordering::SeqCst)
     }
@@ -320,8 +322,9 @@ pub(super) struct ComponentCell {
     out: OutboxState,
     /// Time until which the component's thread sleeps.
     armed: Option<Time>,
-    /// Input to retry after a failure. Holds at most one item, plus one if the component fails again on the
-    /// inputs that are replayed at its restart.
+    /// The inputs that the restarted component handles before its mailbox: the one on which it failed, or the unhandled
+    /// rest of that block or batch. Holds at most one item, plus one if the component fails again on the inputs that
+    /// are replayed at its restart.
     backlog: VecDeque<ErasedInput>,
     /// Whether the component failed on the first item of `backlog`.
     has_failed_once: bool,
@@ -444,9 +447,9 @@ impl ComponentCell {
         worked
     }
 
-    /// Tells all deliveries that the component is working on its mailbox. The other nodes exclude a voter whose
-    /// consumer makes no progress. Without this sign, a delivery could see none for minutes: during a long run, or
-    /// while its batches wait behind those of another delivery.
+    /// Tells all delivery components that this component is still consuming batches. The other nodes exclude a voter
+    /// whose consumer makes no progress. Without this report, a delivery component could see no progress for minutes:
+    /// during a long run of the consumer, or while its batches wait behind those of another delivery component.
     fn show_progress(&mut self, router: &impl Router) {
         let now = router.now();
         if now.since(self.progress_shown) >= PROGRESS_INTERVAL {

@@ -11,8 +11,9 @@
 //! ```
 //!
 //! **Guarantees.** Only one thread runs a component at a time. The inputs from one producer keep their order.
-//! Effects are performed in the order in which they were requested. If a protocol component fails, the node
-//! restarts as a new incarnation, because the component cannot keep its promises after losing its state.
+//! Effects are performed in the order in which they were requested, apart from the exceptions that `outbox` lists. If a
+//! protocol component fails, the node restarts as a new incarnation, because the component cannot keep its promises
+//! after losing its state.
 //!
 //! | file | content |
 //! |---|---|
@@ -99,13 +100,14 @@ pub struct RuntimeOptions {
     pub name: Arc<str>,
     /// The node's id.
     pub id: NodeId,
-    /// The node's directory. Each component uses the subdirectory with its name. Without a directory, disk
-    /// operations fail and incarnation numbers come from the wall clock.
+    /// The node's directory. Each component uses the subdirectory with its name, unless its manifest sets
+    /// `uses_node_directory`. Without a directory, disk operations fail and incarnation numbers come from the wall
+    /// clock.
     pub dir: Option<PathBuf>,
     /// Keeps all changes of the directory in memory. They are lost when the node stops.
     pub dir_unchanged: bool,
-    /// The link configuration; `None` gives a single voter without a network. `me`, `name`,
-    /// `provides`, `dialects` and `origin` are filled in.
+    /// The link configuration; `None` gives a single voter without a network. The runtime overwrites its fields `me`,
+    /// `name`, `provides`, `dialects`, `clock` and `watch`.
     pub links: Option<transport::Config>,
     /// Number of threads for the components' jobs.
     pub workers: usize,

@@ -40,7 +40,8 @@ use std::time::Duration;
 pub(super) enum SupervisorEvent {
     /// A component failed and cannot be restarted on its own.
     Failed { incarnation: Incarnation, component: ComponentName, fault: Fault },
-    /// The peers reject this incarnation.
+    /// The node needs a new incarnation, with a number of at least `at_least`: the peers reject this one, the log knows
+    /// a higher number, or the voters must be counted again.
     Superseded { incarnation: Incarnation, at_least: u64, why: String },
     /// The user requests a stop.
     Stop,
@@ -184,7 +185,8 @@ impl NodeShared {
         }
     }
 
-    /// Waits for the end of a restart, for at most `timeout`. Returns false if the restart goes on.
+    /// Waits for the end of a restart, for at most `timeout`. Returns false on a timeout. On a thread that runs a
+    /// component, returns true without waiting, because the restart waits for that thread.
     pub(super) fn await_restart(&self, timeout: Duration) -> bool {
         let is_between = || matches!(self.now(), NodePhase::Restarting);
         if !is_between() || ComponentGuard::here() {
@@ -229,8 +231,9 @@ impl NodeShared {
         self.own_pools.values().chain([&self.pool, &self.disk, &self.files]).for_each(Pool::stop);
     }
 
-    /// Closes the files of all components, after the operations so far. A new incarnation must write to the files that it
-    /// reads, also if the directory was exchanged.
+    /// Closes the open files of all components, after the disk operations that are queued already. The directory may
+    /// have been replaced since the files were opened. Reads go by path, so a new incarnation would otherwise read the
+    /// new files while it still holds the old ones open for writing.
     pub(super) fn close_files(self: &Arc<Self>) {
         let node = self.clone();
         self.disk.run(Box::new(move || {

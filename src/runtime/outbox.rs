@@ -4,6 +4,9 @@
 //! The queue is performed in order after the component has flushed, or as soon as a block is full. This combines as
 //! many messages as possible, and still gives the links work early.
 //!
+//! A block or batch enters the queue only when it is sealed, so its messages may follow effects that were requested
+//! after them. Timers, `announce`, `note_claim` and `restart_above` bypass the queue, and take effect at once.
+//!
 //! **Bound.** The queue holds the effects of one drain of the mailbox; see [`super::mailbox`].
 
 use super::router::Router;
@@ -138,8 +141,8 @@ impl OutboxState {
         self.deferred.push_back(PendingEffect::Block { to, lane, block });
     }
 
-    /// The message from `start` on makes the open block too large for a link. Moves the message into a block of its
-    /// own, or discards it if no block can hold it.
+    /// Called when the last message, which begins at the offset `start`, has made the open block too large for a link.
+    /// Moves the message into a block of its own, or discards it if no block can hold it.
     #[cold]
     fn overflow(&mut self, start: usize, addressed: (To, Lane)) {
         let message = self.block.split_off(start);

@@ -47,7 +47,7 @@ pub(super) trait Router {
     /// Records that a component delivers batches, so that [`Router::report_consuming`] reaches it.
     fn mark_as_delivery(&self, component: usize);
 
-    /// Tells all deliveries that `channel` is consuming batches, even if none of theirs.
+    /// Tells every delivery component that `channel` is consuming batches, even if they come from another one.
     fn report_consuming(&self, channel: Kind);
 
     fn publish(&self, event: AnyEvent);

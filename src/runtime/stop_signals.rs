@@ -44,7 +44,8 @@ pub(crate) fn before_death(warn: fn()) -> io::Result<()> {
         let (finished, is_finished) = flume::bounded::<()>(1);
         let _ = std::thread::Builder::new().spawn(move || (warn(), drop(finished)));
         let _ = is_finished.recv_timeout(WARNING_TIMEOUT);
-        // A shell ends its loop only if the command has died of the signal.
+        // A shell aborts a loop or script on Ctrl-C only if the signal has killed the command. So die of the signal
+        // instead of exiting.
         let _ = signal_hook::low_level::emulate_default_handler(LAST_SIGNAL.load(Ordering::SeqCst) as c_int);
     };
     install(Handler { call: Arc::new(warn_and_die), is_replaceable: true })
@@ -72,7 +73,8 @@ fn install(handler: Handler) -> io::Result<()> {
 
 fn catch_signals() -> io::Result<()> {
     let (mut reader, writer) = io::pipe()?;
-    // All steps that can lack a resource come first. A signal that is caught without a reader would be lost.
+    // Create the descriptors and the thread, which can fail, before any handler is registered. A signal that is caught
+    // while no thread reads the pipe would be lost.
     let signals = [SIGINT, SIGTERM].into_iter().chain((!is_ignored(SIGHUP)).then_some(SIGHUP));
     let writers: Vec<_> = signals.map(|signal| Ok((signal, writer.try_clone()?))).collect::<io::Result<_>>()?;
     std::thread::Builder::new().name("ctrl-c".into()).spawn(move || {

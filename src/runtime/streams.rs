@@ -83,7 +83,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of one read, in bytes. Also limited by the granted credit.
 const READ_BYTES: u64 = 256 << 10;
-/// A read of fewer bytes is copied out of its buffer, and a write of fewer bytes needs no other thread.
+/// The size below which a read or write counts as short. A short read is copied, so that the read buffer can be reused.
+/// A short write may go to the socket directly, without the writer thread.
 const SHORT_BYTES: usize = 16 << 10;
 /// Bytes that are encrypted and written at once.
 const SEALED_BYTES: usize = 64 << 10;
@@ -104,7 +105,7 @@ struct StreamMap {
     ends: BTreeMap<StreamKey, StreamEnd>,
     /// The client connections among `ends`.
     clients: ConnectionLimit<StreamKey>,
-    /// Streams opened by peers, by the name that the peer has for them.
+    /// Streams opened by peers, by the peer, the component, and the peer's id for the stream.
     incoming: BTreeMap<(Incarnation, Kind, u64), StreamKey>,
     /// Id of the next incoming stream. Incoming streams have even ids.
     next: u64,
@@ -147,7 +148,8 @@ impl StreamMap {
     fn remove(&mut self, key: StreamKey) -> Option<StreamEnd> {
         let end = self.ends.remove(&key)?;
         match &end {
-            // Both nodes number their own streams, so an incoming stream can have the same number.
+            // This node opened the stream, so it has no entry in `incoming`. Each node numbers its own streams, so an
+            // entry with the same number belongs to another stream, and must stay.
             StreamEnd::Peer(peer) if peer.mine => {}
             StreamEnd::Peer(peer) => _ = self.incoming.remove(&(peer.incarnation, peer.component, peer.name)),
             StreamEnd::Client(client) => _ = self.clients.closed(client.id),
@@ -629,7 +631,8 @@ impl<'a, H: StreamHost> Streams<'a, H> {
         }
     }
 
-    /// One direction of a client's stream has ended.
+    /// Records that one direction of a client's stream has ended: the one from the client if `there` is set, otherwise
+    /// the one to the client. Removes the stream when both have ended.
     fn client_finished(&self, key: StreamKey, there: bool) {
         let mut table = self.table();
         let Some(StreamEnd::Client(end)) = table.ends.get_mut(&key) else { return };

@@ -96,7 +96,8 @@ impl Supervisor {
             log::info!(target: "nodewright::runtime", "{} is stopped", self.node.options.name);
         }
         self.node.set_phase(NodePhase::Stopped);
-        // Calls that are open may have taken effect, so `Stopping` would be wrong.
+        // The open calls may have taken effect. So they end with `PeerGone`, because `Stopping` means that nothing was
+        // done.
         self.node.calls.end(&CallError::PeerGone("the node stopped".into()));
         self.node.event_bus.close();
         self.node.watchers.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -163,7 +164,7 @@ impl Supervisor {
         }
         live.record(TraceEvent::Started { name: self.node.options.name.to_string(), voter });
         let mut begun = RunningThreads { live: live.clone(), threads: Vec::new(), load: None };
-        // Closed when the components may run.
+        // The components' threads block on this channel until `gate` is dropped (step 4).
         let (gate, closed) = flume::bounded::<()>(0);
         for (index, factory) in self.node.stack.factories.iter().enumerate() {
             let (incarnation, closed) = (live.clone(), closed.clone());

@@ -15,24 +15,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{Builder, JoinHandle};
 
-/// A call waits for at most so many polls of tasks.
+/// Maximum number of polls of tasks before the components run for the calls that have been batched.
 const GATHERED_POLLS_MAX: usize = 32;
 const STEPS_IN_A_ROW_MAX: u32 = 64;
 
-/// The address of an incarnation, and the index of one of its components.
+/// Identifies a component: the memory address of its `ActiveIncarnation`, and its index in the stack.
 type Component = (usize, usize);
 type PlannedRun = (Component, Box<dyn FnOnce()>);
 
 thread_local! {
-    /// Identifies the waker of the running task while its calls gather.
+    /// The data pointer of the running task's waker, while other tasks are ready and its calls may thus be batched.
     static GATHERING: Cell<Option<*const ()>> = const { Cell::new(None) };
     static GATHERED: RefCell<Vec<PlannedRun>> = const { RefCell::new(Vec::new()) };
     static RUNS_TASKS: Cell<bool> = const { Cell::new(false) };
     static STEPS: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Counts a step that has not had to wait, and lets the thread's other tasks run after some of them. Otherwise a loop of
-/// calls that are answered at once would keep the thread for ever.
+/// Yields to the thread's other tasks once in `STEPS_IN_A_ROW_MAX` calls. Await it in an operation that may complete
+/// without waiting. Otherwise a task that loops over calls which are answered at once would keep the thread for ever.
 pub(crate) async fn share_thread() {
     STEPS.set((STEPS.get() + 1) % STEPS_IN_A_ROW_MAX);
     let mut must_yield: bool = STEPS.get() == 0;
@@ -152,7 +152,7 @@ fn run(queued: &flume::Receiver<Work>, queue: &flume::Sender<Work>) {
             Ok(Work::Stop) | Err(_) => return run_gathered(),
         };
         let Some((task, waker)) = tasks.get_mut(&number) else { continue };
-        // Before the poll, so that a wake during the poll is not lost.
+        // Clear the flag before the poll, so that a wake during the poll queues the task again.
         waker.queued.swap(false, Ordering::AcqRel);
         let waker = Waker::from(waker.clone());
         polls += 1;

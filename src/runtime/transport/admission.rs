@@ -1,8 +1,8 @@
 //! Admission control: decides whether an authenticated peer may connect.
 //!
-//! Voters are a static list. Each configured address is a *slot*. The first node that connects from the address stays bound
-//! to the slot until this node restarts. Observers, joining nodes and clients have no slot. An incarnation that
-//! has ended or was superseded is never admitted again.
+//! Voters are a static list. Each configured address is a *slot*. The first node that is admitted at the address is
+//! bound to the slot. Once it has had a session, it stays bound until this node restarts. Observers, joining nodes and
+//! clients have no slot. An incarnation that has ended or was superseded is never admitted again.
 
 use super::clock::TransportClock;
 use super::config::{Config, FrameObserver, PeerAddr, Security, TransportLimits};
@@ -78,7 +78,8 @@ struct KnownPeer {
     host: Option<String>,
     client: bool,
     may_vote: bool,
-    /// The cluster that the peer named in its handshake, unless it is fenced.
+    /// The cluster that the peer named in its handshake. `None` if the peer is *fenced*: it has stopped serving to
+    /// avoid a split brain.
     cluster: Option<u64>,
     /// The cluster that the peer named last, also if it is fenced.
     named_cluster: Option<u64>,
@@ -167,7 +168,8 @@ impl PeerRegistry {
         self.mine.claim.as_ref().is_some_and(|own| own.differs_from(&ClusterClaim { cluster, ..Default::default() }))
     }
 
-    /// Returns whether this node has no cluster and the peer has one. It then dials the peer although both are linked.
+    /// Returns whether this node has no cluster and the peer has one. If so, records that this node needs the members'
+    /// addresses. Only the dialling side gets them, so the caller must dial the peer, although both are connected.
     pub(super) fn ask_for_members(&mut self, node: NodeId) -> bool {
         let is_empty: bool = self.mine.claim.as_ref().is_some_and(|own| own.cluster.is_none());
         let asks: bool = is_empty && self.known.get(&node).is_some_and(|known| known.cluster.is_some());
@@ -242,7 +244,8 @@ impl PeerRegistry {
     /// Returns the addresses of the configured members and of the members that joined later.
     pub(super) fn members(&self, last: &LastAddresses) -> Vec<MemberAddress> {
         let met = self.known.iter().filter_map(|(node, known)| {
-            // A node counts from its admission on. Otherwise, two that join at once would never hear of each other.
+            // List a node as soon as it is admitted, even before its session starts. Otherwise, two nodes that join at
+            // once would never hear of each other.
             let member = known.may_vote && !self.is_other_cluster(known.cluster);
             let address = known.listen.filter(|_| member)?;
             let slot = self.slots.iter().find(|it| it.bound == Some(*node) && it.configured.port == address.port());
@@ -261,7 +264,7 @@ impl PeerRegistry {
         let unmet = Vec::from_iter(unmet.filter_map(|slot| {
             Some(MemberAddress { address: *slot.addresses.first()?, node: None, host: slot.configured.host_name() })
         }));
-        // The joining node may have reached this node by an address that will not last.
+        // The joining node may have reached this node at a temporary address, so send this node's host name too.
         let (node, host) = (Some(self.mine.incarnation.node), self.mine.host.clone());
         let own = self.mine.listen.filter(|_| host.is_some()).map(|address| MemberAddress { address, node, host });
         let (mut members, mut bytes) =
@@ -273,7 +276,8 @@ impl PeerRegistry {
         members
     }
 
-    /// Returns the joining nodes, once after a voter has moved. Their next handshake tells them its new address.
+    /// Returns the joining nodes if a voter has moved since the last call. The caller closes their connections, so that
+    /// their next handshake tells them the voter's new address.
     pub(super) fn take_outdated_joiners(&mut self) -> Vec<Arc<PeerLink>> {
         let has_news = std::mem::take(&mut self.has_news_for_joiners);
         let peers = self.known.values().filter(|_| has_news).map(|known| known.peer.clone());
@@ -353,7 +357,8 @@ impl PeerRegistry {
         }
         let listen = hello.listen.map(|listen| effective(listen, remote.ip()));
         self.same_node(hello, key, listen, remote).map_err(|refusal| refusal.between(is_foreign))?;
-        // Only the side that dials is told of the members. A member may have dialled this empty node first.
+        // Only the dialling side gets the members' addresses. If a member has dialled this node before this node knew
+        // them, this node's own dial must not be refused as a duplicate below.
         let is_empty: bool = self.mine.claim.is_some() && self.member_ids().is_empty();
         let needs_members: bool = hello.role == HelloRole::Joiner && (is_empty || self.misses_addresses);
         let (peer, role) = match (hello.role, via) {
@@ -473,8 +478,9 @@ impl PeerRegistry {
             return Ok(known.peer.clone());
         }
         let members = self.known.values().filter(|known| !known.client).count();
-        // The limit keeps newcomers out. Members of the log need each other, and the log limits their number.
-        // A member that lags or has lost its folder learns the others only from the leader, so the peer's list counts too.
+        // `max_peers` applies only to nodes that are not members of the log. Members need each other, and the log
+        // limits their number. If this node lags or has lost its directory, it learns the members only from the leader.
+        // So the peer also counts as a member if its own list has both nodes.
         let lists_both = |theirs: &ClusterClaim| -> bool {
             let both: [NodeId; 2] = [node, self.mine.incarnation.node];
             !self.is_other_cluster(theirs.cluster) && both.iter().all(|it| theirs.members.contains(it))
@@ -540,7 +546,7 @@ impl PeerRegistry {
             }
             _ => {}
         }
-        // The limit is not checked: nodes that came earlier must not keep the configured voters apart.
+        // `max_peers` is not checked here: peers that connected earlier must not keep a configured voter out.
         let slot = &mut self.slots[at];
         let is_at_address = slot.has_address_of(hello, listen, remote);
         (slot.bound, slot.admitted) = (Some(node), self.clock.now());
@@ -549,7 +555,8 @@ impl PeerRegistry {
         Ok(slot.peer.clone())
     }
 
-    /// Frees each slot whose node has never connected. A node of another cluster may have had the address, and refused.
+    /// Unbinds each slot whose node was admitted, but never began a session. A node of another cluster may have had the
+    /// address, and may have refused this node at the end of the handshake.
     fn free_unused_slots(&mut self) {
         // A handshake that is still under way needs its slot.
         let (now, handshake_max) = (self.clock.now(), 2 * self.limits.handshake_timeout);
@@ -565,7 +572,8 @@ impl PeerRegistry {
     /// Describes a connected voter that has moved away from its configured address. After a restart, this node would
     /// find no slot for it.
     pub(super) fn moved_voter(&self) -> Option<String> {
-        // A node's name finds its slot at any address, and a host's name may have moved with it.
+        // Only an entry with a bare IP address is affected. An entry with a node name matches the voter at any address,
+        // and a host name may have moved with the voter.
         let is_fixed = |address: &PeerAddr| address.name.is_none() && address.host.parse::<IpAddr>().is_ok();
         let slot = self.slots.iter().find(|slot| slot.has_moved && is_fixed(&slot.configured) && slot.peer.linked())?;
         slot.peer.who().map(|who| format!("{} is at {}, and no longer at {}", who.name, who.address, slot.configured))
@@ -574,7 +582,9 @@ impl PeerRegistry {
     /// Finds the slot of a voter that dialled this node: by bound node id, by name, by host name, or by address.
     fn slot_of(&self, hello: &HandshakeHello, listen: Option<SocketAddr>, remote: SocketAddr) -> Option<usize> {
         let by = |fits: &dyn Fn(&VoterSlot) -> bool| self.slots.iter().position(fits);
-        // A new node enters the first cluster that reaches it, and another cluster may use the ids of its peers.
+        // A node without a cluster enters the first one that reaches it, and another cluster may use the same node ids
+        // as this node's peers. So while this node has no cluster and the dialling node has one, match by id only if
+        // this node has met that very process before.
         let has_cluster = |hello: &HandshakeHello| hello.claim.as_ref().map(|claim| claim.cluster.is_some());
         let is_known_run = self.known.get(&hello.incarnation.node).is_some_and(|known| known.boot == hello.boot);
         let trusts_id = is_known_run || (has_cluster(&self.mine), has_cluster(hello)) != (Some(false), Some(true));

@@ -76,7 +76,8 @@ impl ClientLink {
         let not_done = |error: &dyn std::fmt::Display| ClientError::NotDone(error.to_string());
         let mut last = ClientError::NotDone("the host name has no address".to_string());
         let addresses = Vec::from_iter(address.to_socket_addrs().map_err(|error| not_done(&error))?);
-        // A slow name server must not look like a silent node.
+        // The timeout starts after the lookup, so that a slow name server does not look like a node that does not
+        // answer.
         let deadline = Instant::now() + timeout;
         for (tried, &address) in addresses.iter().enumerate() {
             // A silent address must leave time for the others.
@@ -104,7 +105,8 @@ impl ClientLink {
     #[cfg(all(feature = "cli", feature = "ring"))]
     pub(crate) fn is_admitted(address: SocketAddr, security: &Security, timeout: Duration) -> Option<bool> {
         let security = match security {
-            // A node also shows itself by refusing a secret.
+            // Without a secret, a client may dial only loopback addresses. So use a random secret: a refusal also
+            // proves that a node runs there.
             Security::LoopbackOnly if !address.ip().is_loopback() => {
                 &Self::credentials(keys::ClusterSecret::generate().ok()?).ok()?
             }

@@ -36,9 +36,10 @@ pub struct Config {
     pub join: Vec<PeerAddr>,
     /// Whether this node is a joining node, which connects to all members instead of one seed node. Requires `join`.
     pub joiner: bool,
-    /// Whether the node has a log, which [names its cluster](super::Links::announce). A joining node waits for that.
+    /// Whether the node has a log, which [names its cluster](super::Links::announce). True even before the cluster is
+    /// founded. A joining node dials only after that announcement.
     pub has_cluster: bool,
-    /// Whether the node's log has its cluster already, so that `peers` no longer decides who founds it.
+    /// Whether the log's directory belongs to a cluster already, so that `peers` no longer decides the initial members.
     pub is_founded: bool,
     /// The entries of `peers` at which this node has reached itself. Shared by all its incarnations.
     pub own_entries: Arc<Mutex<BTreeSet<PeerAddr>>>,
@@ -46,8 +47,8 @@ pub struct Config {
     pub members_file: Option<PathBuf>,
     /// Directory in which the node notes where it has last met each peer.
     pub last_addresses_in: Option<PathBuf>,
-    /// Maximum number of connected peers, excluding clients. Further peers are rejected with an error, unless
-    /// they are configured voters.
+    /// Maximum number of connected peers, excluding clients. Further peers are rejected with an error, unless they are
+    /// configured voters or members of the log.
     pub max_peers: usize,
     /// Authentication and encryption of the links.
     pub security: Security,
@@ -165,8 +166,8 @@ pub struct Credentials {
     pub keys: KeyPair,
     /// Keys that may connect. `None` admits every node that has the secret.
     pub allowed: Option<BTreeSet<PublicKey>>,
-    /// Names that are bound to a key, and with each name the id that follows
-    /// from it. A pinned key is allowed too, for its name.
+    /// Node names that are bound to a key. A pin also covers the node id that is derived from the name. A pinned key
+    /// may connect under its name even if it is not in `allowed`.
     pub pinned: BTreeMap<String, PublicKey>,
     #[cfg(test)]
     pub(super) planted: PlantedMutant,

@@ -27,7 +27,7 @@ const VOTER_REDIAL_DELAY: Duration = Duration::from_millis(100);
 const NOT_SENT_BYTES_MAX: u32 = 256 << 10;
 /// Between two joining nodes, the node with the lower id waits this long before it redials.
 const JOINER_REDIAL_DELAY: Duration = Duration::from_secs(1);
-/// Time between two looks at whether the log has named its cluster.
+/// How often a dialling thread checks whether the log has announced the node's cluster.
 const CLAIM_POLL: Duration = Duration::from_millis(10);
 /// Time between two lookups of a name that has led to a node which does not advertise it.
 const LOOKUP_PAUSE: Duration = Duration::from_secs(2);
@@ -54,7 +54,8 @@ pub(super) fn slot_loop(shared: &Arc<TransportState>, slot: usize) {
     while peer.wait_unlinked() {
         let (configured, sessions) = (lock(&shared.registry).slots[slot].configured.clone(), peer.sessions());
         if sessions > 0 && peer.who().is_some_and(|who| who.incarnation.node > shared.mine.incarnation.node) {
-            // Both sides notice a lost connection at the same moment.
+            // Both sides notice a lost connection at the same moment. So that they do not dial each other at once, the
+            // node with the lower id waits.
             if !shared.thread_group.pause(VOTER_REDIAL_DELAY) {
                 return;
             }
@@ -63,10 +64,11 @@ pub(super) fn slot_loop(shared: &Arc<TransportState>, slot: usize) {
             }
         }
         let pause = match dial(shared, &configured, ConnectionOrigin::Slot { slot, sessions }, &mut None) {
-            // The name has an outdated address.
+            // The host name belongs to another voter, but an outdated DNS entry leads to this node. Try again later.
             DialResult::Myself if shared.are_names_distinct && configured.host_name().is_some() => pauses.next(false),
             DialResult::Myself if lock(&shared.own_entries).insert(configured.clone()) => {
-                // The components have started with one voter too many.
+                // This entry was counted as another voter, so the components have started with one voter too many.
+                // Restart the node, which then counts without the entry.
                 return shared.sink.superseded(0, format!("the peer {configured} is this node itself"));
             }
             DialResult::Myself => {
@@ -95,7 +97,8 @@ pub(super) fn slot_loop(shared: &Arc<TransportState>, slot: usize) {
     }
 }
 
-/// Restarts the node when a [doubtful](super::peer_list::PeerNames::doubtful) name gets a new address. It then counts its voters again.
+/// Restarts the node when a [doubtful](super::peer_list::PeerNames::doubtful) name resolves to entirely new addresses.
+/// The next incarnation counts the voters again.
 pub(super) fn recount_after_move(shared: &Arc<TransportState>, name: &PeerAddr, addresses: &[SocketAddr]) {
     while shared.thread_group.pause(LOOKUP_PAUSE) {
         let present = name.resolve();
@@ -157,7 +160,8 @@ pub(super) fn dial(
                 HandshakeFailure::Refusing(HandshakeError::Myself) | HandshakeFailure::Refused(HandshakeError::Myself),
             ) => {
                 is_myself = true;
-                // The name of the seed nodes may have the addresses of all nodes.
+                // One host name may resolve to all nodes, this one included. So for a seed node, try the other
+                // addresses too.
                 if via != ConnectionOrigin::SeedNode {
                     break;
                 }
@@ -210,8 +214,8 @@ fn attempt(
         shared.admit(&hello, key, via, address)
     })
     .map_err(|failure| failure.between(is_foreign));
-    // A member may have started with the wrong directory, and return with the right one. So an address counts as
-    // foreign only while no member is missing.
+    // A member that was started with the wrong directory looks like a node of another cluster, but may return with the
+    // right one. So mark an address as another cluster's only while all members are connected.
     let is_certain = if is_foreign { lock(&shared.registry).has_all_members() } else { agreed.is_ok() };
     if is_certain {
         shared.member_addresses.set_foreign(to, is_foreign);
@@ -346,14 +350,14 @@ pub(super) fn start_dialling(shared: &Arc<TransportState>, address: PeerAddr, no
     spawn_dialler(shared, move |shared| keep_linked(shared, &address, node));
 }
 
-/// On a joining node with a log: starts to dial a later joiner that has dialled this node. If that joiner loses its
-/// disk, it forgets all addresses, and depends on being dialled.
+/// Called after `node` has connected to this node. If both are joining nodes and this one has a log, starts to dial
+/// `node` too. If `node` loses its disk, it forgets all addresses, and depends on being dialled.
 pub(super) fn remember_joiner(shared: &Arc<TransportState>, node: NodeId) {
     let who = lock(&shared.registry).peer(node).and_then(|peer| peer.who());
     let are_joiners = shared.mine.role == HelloRole::Joiner && who.is_some_and(|who| who.role == PeerRole::Joiner);
     let Some(sighting) = shared.last_addresses.sighting(node).filter(|_| are_joiners) else { return };
-    // Only the side that dials learns the members' addresses, and an initial member without peers dials nobody. So an
-    // empty node dials back, although it is linked already.
+    // Only the side that dials learns the members' addresses, and an initial member without configured peers dials
+    // nobody. So a node that has no cluster yet dials back to get the addresses, although it is connected already.
     if lock(&shared.registry).ask_for_members(node) {
         start_dialling(shared, sighting.advertised(), None);
     } else if shared.has_cluster() {
@@ -382,7 +386,8 @@ fn dial_members(shared: &Arc<TransportState>, told: Vec<MemberAddress>) {
     if named.is_empty() {
         return;
     }
-    // A name may mean nothing on this machine, or something else. Its lookup can take long, and a link waits for this thread.
+    // On this machine, a member's host name may not resolve, or may resolve to another address. In that case, dial the
+    // member's IP address too. A lookup can take long, and the new session waits for this thread, so use another one.
     spawn_dialler(shared, move |shared| {
         let is_reached = |node: NodeId| lock(&shared.registry).peer(node).is_some_and(|peer| peer.linked());
         for (name, address, node) in named {
@@ -414,7 +419,8 @@ fn keep_linked(shared: &Arc<TransportState>, address: &PeerAddr, mut node: Optio
                 peer.wait_unlinked();
             } else {
                 peer.wait_closed(Instant::now() + LOOKUP_PAUSE);
-                // Behind a load balancer, the node that has answered may be new as well.
+                // Forget which node the name leads to, and so dial it again, if its addresses have changed. Do the same
+                // while this node has no cluster: behind a load balancer, the node that answered may have none either.
                 node = node.filter(|_| look_up() == resolved && shared.has_cluster());
             }
             let other = peer.who().filter(|who| who.role == PeerRole::Joiner).map(|who| who.incarnation.node);

@@ -92,7 +92,7 @@ pub(super) struct HandshakeResult<T> {
     pub(super) secret: Option<ClusterSecret>,
 }
 
-/// The fields of a hello that follow its message.
+/// The fields `claim`, `host` and `listed_hosts` of a hello. Serde skips them, and they are encoded after the message.
 type HelloTail = (Option<ClusterClaim>, Option<String>, Vec<String>);
 
 /// The cipher that the dialling side announces in the preamble.

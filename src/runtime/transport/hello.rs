@@ -16,7 +16,8 @@ use thiserror::Error;
 
 /// Version of the links' wire format.
 pub(super) const WIRE_VERSION: u8 = 1;
-/// Names and lists in a hello are cut at these lengths.
+/// Limits of a hello. The sender truncates its name and its list of components, and omits `listed_hosts` if they are
+/// too long. The receiver refuses a hello whose name, host or list of components exceeds the limit.
 pub(super) const NAME_BYTES_MAX: usize = 128;
 pub(super) const HOST_BYTES_MAX: usize = 253;
 pub(super) const PROVIDES_MAX: usize = 256;
@@ -63,7 +64,9 @@ pub(super) struct HandshakeHello {
     /// The host of the sender's advertised address, if that is a name. It follows the claim.
     #[serde(skip)]
     pub(super) host: Option<String>,
-    /// The host names and ports of the sender and of the peers that it dials. Empty if they prove nothing. It follows the host.
+    /// The host names and ports of the sender and of the peers that it dials. Two nodes whose lists share no entry are
+    /// meant for different clusters. Empty if the sender has no list that allows this conclusion, for example because
+    /// it lists peers by IP address. On the wire, it follows the host.
     #[serde(skip)]
     pub(super) listed_hosts: Vec<String>,
 }
@@ -74,12 +77,14 @@ impl HandshakeHello {
         Some(normalized(self.host.as_ref()?, self.listen?.port()))
     }
 
-    /// Returns whether two nodes with logs are meant for different clusters. Their lists show that before any id does.
+    /// Returns whether two nodes with logs are configured for different clusters, because their `listed_hosts` share no
+    /// entry. This works even before the nodes have cluster ids.
     pub(super) fn is_meant_for_other_cluster(&self, other: &HandshakeHello) -> bool {
         let Some((own, theirs)) = self.claim.as_ref().zip(other.claim.as_ref()) else { return false };
         let is_one_cluster = own.cluster.is_some() && own.cluster == theirs.cluster;
         let are_related = is_one_cluster || own.succeeds(theirs) || theirs.succeeds(own);
-        // A node that joins knows only its seed nodes at first. Later it learns the names that its members advertise.
+        // A joining node lists only its seed nodes at first, and learns the members' host names later. So its list
+        // counts only once it is in a cluster with other members, and only if the peer advertises a host name.
         let has_list = |hello: &HandshakeHello, claim: &ClusterClaim, peer: &HandshakeHello| {
             let has_learned = claim.cluster.is_some() && !claim.is_alone && peer.host.is_some();
             !hello.listed_hosts.is_empty() && (hello.role != HelloRole::Joiner || has_learned)

@@ -74,7 +74,8 @@ impl LastAddresses {
         let (before, own) = (records.nodes.insert(node.0, sighting.clone()), place(&sighting.advertised()));
         let (present, mut is_new) = (place(&sighting.address.into()), false);
         if before.as_ref() != Some(&sighting) {
-            // A node takes the names with it by which others know it, unless it advertises a new one.
+            // The node has moved or changed. It has left its IP addresses other than the current one. Its host names
+            // are assumed to move with it, unless it now advertises a new name.
             let is_renamed = sighting.host.is_some() && before.is_some_and(|it| place(&it.advertised()) != own);
             for (place, holder) in records.places.iter_mut().filter(|(_, holder)| holder.node == node) {
                 holder.has_left = if is_ip(place) { *place != present } else { holder.has_left || is_renamed };
@@ -90,8 +91,9 @@ impl LastAddresses {
         }
     }
 
-    /// Records that an address leads to a node, unless it is another member's: a name may have an outdated address.
-    /// A place that was left also leads to its node for a while, so only a node without a name gets it back.
+    /// Records that `address` leads to `node`. An outdated DNS entry can lead to the wrong node, so a place that
+    /// another member holds is not taken over. For the same reason, a place may still lead to a node that has left it.
+    /// The node gets such a place back only if it advertises no host name.
     pub(super) fn leads_to(&self, address: &PeerAddr, node: NodeId, members: &[NodeId]) {
         let mut records = lock(&self.records);
         let is_free = records.places.get(&place(address)).is_none_or(|holder| match holder.node == node {
@@ -116,7 +118,8 @@ impl LastAddresses {
         holder.is_some_and(|Holder { node, has_left }| !members.contains(&node) || has_left && linked.contains(&node))
     }
 
-    /// Returns whether a node was last at this address, and advertised this `host`; or nothing is known of it.
+    /// Returns whether `node` is the current holder of `address`, and has not advertised another host name than `host`.
+    /// Also true if there is no record of either the node or the address.
     pub(super) fn is_place_of(&self, address: &PeerAddr, node: NodeId, host: Option<&str>) -> bool {
         let records = lock(&self.records);
         let (last, spelling) = (records.nodes.get(&node.0), |host: &str| normalized(host, 0));
@@ -126,7 +129,8 @@ impl LastAddresses {
 
     fn store(&self, records: &mut Records) {
         if records.nodes.len() > NODES_MAX || records.places.len() > PLACES_MAX {
-            // Most records are of former members. The others return with the next connection.
+            // Over the limit, most records are of former members, so drop them all. Each current member is recorded
+            // again when it next connects.
             *records = Records::default();
         }
         if let Some(file) = &self.file

@@ -58,8 +58,8 @@ impl std::fmt::Debug for Links {
 
 /// Links that have no connection yet. Blocks can already be sent: they are queued for the configured peers.
 ///
-/// The two steps exist because connections deliver messages at once, and components answer at once. So the
-/// node has to know its links before the first connection begins, or the first answers would be lost.
+/// Preparing and starting are separate steps, because a connection delivers messages at once, and components answer at
+/// once. So the node must have its links before the first connection begins, or the first answers would be lost.
 pub struct Prepared {
     links: Arc<Links>,
     listener: TcpListener,
@@ -111,7 +111,8 @@ impl Prepared {
     }
 }
 
-/// Ends each session whose secret has left the secret's file. The link resumes with a valid secret.
+/// Polls the secret's file, and closes each session whose secret has been removed from it. The link then reconnects
+/// with a valid secret.
 fn follow_secrets(shared: &Arc<TransportState>) {
     while shared.thread_group.pause(SECRET_POLL) {
         let valid = shared.secrets.read_again();
@@ -326,22 +327,23 @@ impl Links {
         registry.peers().iter().map(info).collect()
     }
 
-    /// Returns why a link of this node is missing, while a limit of peers is the cause.
+    /// Returns the text of a recent refusal, by either side, that was caused by the limit on the number of peers.
     pub(crate) fn peer_limit_warning(&self) -> Option<String> {
         self.shared.counters.peer_limit(self.shared.limits.redial_after_max)
     }
 
-    /// Describes the handshakes that still end with a refusal.
+    /// Describes the handshakes that were refused recently, by either side.
     pub(crate) fn refusals(&self) -> Vec<String> {
         self.shared.counters.refusals.within(3 * self.shared.limits.redial_after_max)
     }
 
-    /// Describes a voter that only this incarnation admits, because it has met the voter at its configured address.
+    /// Describes a voter that has moved away from its configured address. This incarnation still admits the voter,
+    /// because it met it there earlier. After a restart, this node would refuse it.
     pub(crate) fn moved_voter(&self) -> Option<String> {
         lock(&self.shared.registry).moved_voter()
     }
 
-    /// Returns why the node does not follow the file of its secret.
+    /// Returns why the node ignores the current content of its secret's file, if it does.
     pub(crate) fn secret_warning(&self) -> Option<String> {
         self.shared.secrets.warning()
     }

@@ -3,14 +3,16 @@
 //!
 //! The joining node dials its seed nodes. Each member that accepts it sends further addresses in the handshake:
 //! all configured members and all nodes that joined earlier. The joining node dials these addresses too.
-//! Members never dial the joining node, so they need no configuration, storage or agreement for it. Once it knows
-//! a second member, the joining node no longer depends on any single member. Two nodes that join at the same time
-//! also find each other: a member that accepts both sends the earlier node's address to the later node.
+//! The configured members never dial the joining node, so they need no configuration, storage or agreement for it. Only
+//! other joining nodes dial it. Once it knows a second member, the joining node no longer depends on any single member.
+//! Two nodes that join at the same time also find each other: a member that accepts both sends the earlier node's
+//! address to the later node.
 //!
 //! The addresses are stored in a file, so the next start needs no seed node. Each address is dialled as long as
 //! the node runs. A member with a host name is known by that name, which is resolved at each dial. A member without
 //! one that moves is dialled at both its old and its new address. An address may get a new owner, so a connection stays
-//! only if it leads to this node's cluster, or to a member that has lost its disk and is in its place.
+//! only if it leads to this node's cluster, or to a member that has lost its disk and still has the address at which it
+//! was last met (see `last_addresses`).
 
 use super::config::PeerAddr;
 use super::peer::lock;

@@ -71,7 +71,8 @@ use crate::base::id::{Incarnation, Kind};
 use crate::component::{ClusterMet, Lane, PeerChange};
 use bytes::Bytes;
 
-/// Receives data and events from a node's links. Called on reader threads, so the methods must not block for long.
+/// Receives data and events from a node's links. The transport calls it the *sink*. The methods run on the links'
+/// threads, mostly on readers. While one blocks, no more data is read from that peer.
 pub trait LinkEvents: Send + Sync + 'static {
     /// Receives the blocks of one socket read, in order. `credits` holds the number of bytes that `from`
     /// acknowledged, per sending component.
@@ -81,8 +82,9 @@ pub trait LinkEvents: Send + Sync + 'static {
     fn peer(&self, change: PeerChange);
     /// Takes over a connection whose first bytes belong to a client protocol.
     fn dialect(&self, component: Kind, connection: ClientConnection, first: Vec<u8>);
-    /// The peers reject this incarnation, because a majority excluded it or they know a newer incarnation.
-    /// The node must restart with an incarnation number of at least `at_least`.
+    /// The node must restart with an incarnation number of at least `at_least`. Either the peers reject this
+    /// incarnation, because a majority excluded it or they know a newer one, or the voters must be counted again
+    /// (`at_least` is 0 then).
     fn superseded(&self, at_least: u64, why: String);
     /// A handshake has shown a node of another cluster, whether or not a link results.
     fn met(&self, _: ClusterMet) {}

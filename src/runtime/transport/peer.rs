@@ -85,7 +85,7 @@ pub(super) struct PeerLink {
     pub(super) work: Condvar,
     /// Dialling and leaving threads wait here for the session to change.
     pub(super) change: Condvar,
-    /// The handshakes that the peer has dialled.
+    /// The unfinished handshakes on connections that the peer has opened to this node.
     pub(super) accepted: Arc<OpenHandshakes>,
     pub(super) clock: TransportClock,
     pub(super) watch: Option<FrameObserver>,
@@ -386,7 +386,7 @@ impl PeerLink {
             state = self.change.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
         }
         let Some(socket) = state.socket.clone() else { return false };
-        // A client reads only during its calls.
+        // A client reads only during its calls, so it may not see the `Leave` frame soon. Do not wait for it to close.
         let is_client = state.link.peer().is_some_and(|peer| peer.node.is_client());
         drop(state);
         // A peer that does not read must not delay the `Leave` frames for the other peers.
@@ -420,8 +420,9 @@ impl PeerLink {
                 if state.link.tick(now) || state.leftover {
                     break;
                 }
-                // Keep an earlier wake-up time, even if nothing is due then any more. With a later one, the next
-                // block's acknowledgement would have to wake this thread to bring it forward again, for every block.
+                // Keep the previous wake-up time if it is earlier, even if nothing is due then any more. If the writer
+                // slept longer, the next block would set an earlier deadline for its acknowledgement, and would have to
+                // wake this thread to shorten the sleep. That would happen for every block.
                 let sooner = sleep_until.filter(|until| *until > now);
                 let until = state.link.deadline().into_iter().chain(sooner).min();
                 sleep_until = until;

@@ -1,9 +1,9 @@
 //! Finds this node among its configured peers, and counts the others.
 //!
-//! A host name can still have the address of its previous container, which may be this node's or another peer's now.
-//! Two names with one address may therefore be one node, or two. A log never corrects the number of its initial
-//! members, so a new node with a log refuses such a list. A node that has its cluster already guesses that they are one
-//! node, and counts again when a name gets a new address.
+//! After a container has been replaced, its host name may still resolve to the old address, which may now belong to
+//! this node or to another peer. Two names with one address may therefore be one node, or two. A log never corrects the
+//! number of its initial members, so a new node with a log refuses such a list. A node that has its cluster already
+//! assumes that they are one node, and counts again when a name gets a new address.
 
 use super::config::{Config, LinkStartError, PeerAddr};
 use super::hello::{LISTED_HOST_BYTES_MAX, normalized};
@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Longer than the system tries its name servers, because the count of the peers depends on the answers.
+/// Time limit for resolving the peers' names. It exceeds the resolver's own timeouts, because the number of voters
+/// depends on the answers.
 const LOOKUP_MAX: Duration = Duration::from_secs(120);
 
 /// A name, and the addresses that it had when the peers were counted.
@@ -21,11 +22,13 @@ pub(super) type Resolved = (PeerAddr, Vec<SocketAddr>);
 /// The facts that the links take from the host names in a list of peers.
 #[derive(Debug, Default)]
 pub(super) struct PeerNames {
-    /// Whether a name among the other peers stays another node, even if it leads to this node for a while.
+    /// Whether each host name among the other peers is taken for another node. If dialling such a name reaches this
+    /// node, its DNS entry is then considered outdated, and the voters are not counted again.
     pub(super) are_distinct: bool,
     /// See [`HandshakeHello::listed_hosts`](super::hello::HandshakeHello::listed_hosts).
     pub(super) listed_hosts: Vec<String>,
-    /// The names that a member has taken for one node.
+    /// Different host names that led to the same node, and were counted as one voter. An outdated DNS entry may be the
+    /// cause, so the node counts again when one of them gets a new address.
     pub(super) doubtful: Vec<Resolved>,
 }
 
@@ -111,7 +114,8 @@ pub(super) fn other_peers(config: &Config, local: SocketAddr) -> Result<(Vec<Pee
     let own_name = myself.name.as_ref().map(|(name, _)| normalized(&name.host, name.port));
     let has_own_name = own_entry.is_some() || myself.name.is_some();
     if let Some((entry, own)) = own_entry.filter(|(entry, _)| !myself.advertises(entry)).zip(myself.name) {
-        // Lists often add a domain. If that guess is wrong, the node still founds no cluster without another founder.
+        // Lists often spell a node's name with a domain added, so assume that such an entry is this node. If that is
+        // wrong, the node still cannot found a cluster alone, because the list has other founders.
         let is_harmless = may_be_one_host(&entry.0.host, &own.0.host) && !others.is_empty();
         if config.is_founded {
             doubtful.extend([entry, own]);

@@ -27,10 +27,12 @@ pub fn create_dir_all(dir: &Path) -> io::Result<()> {
 /// The file then has its old or its new content.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let new = path.with_added_extension("new");
-    // A leftover may be a link, whose target must get neither this content nor another owner.
+    // A leftover temporary file may be a link to another file, which must get neither this content nor another owner.
+    // So remove it, and create a new file.
     _ = fs::remove_file(&new);
     let mut file = file_options().create_new(true).write(true).open(&new)?;
-    // An operator may run a command as root, and the node must still read the file. Other users cannot give it away.
+    // Keep the old file's owner: an operator may run a command as root, and the node must still be able to read the
+    // file. Only root may change the owner, so ignore a failure.
     _ = fs::metadata(path).and_then(|old| fchown(&file, Some(old.uid()), Some(old.gid())));
     file.write_all(content)?;
     // Without this sync, a power failure could leave the new name with no content.

@@ -36,7 +36,8 @@ pub(super) enum RecordCipher {
     Plain,
 }
 
-/// A record cannot be decrypted, because it was modified in transit.
+/// A record or handshake message cannot be decrypted or decoded, for example because it was modified in transit. Also
+/// stands for any other failure of the cipher, including one during encryption.
 #[derive(Debug)]
 pub(super) struct DecryptError;
 
@@ -80,8 +81,8 @@ impl RecordCipher {
         Ok(at)
     }
 
-    /// Decrypts one record into `out` and returns the plaintext length. `out` must be at least as long as `sealed`;
-    /// a shorter buffer costs an allocation.
+    /// Decrypts one record into `out` and returns the plaintext length. `out` must be at least as long as `sealed`.
+    /// With a shorter buffer, Noise needs an allocation, and `Plain` panics.
     pub(super) fn open(&self, nonce: &mut u64, sealed: &[u8], out: &mut [u8]) -> Result<usize, DecryptError> {
         let length = match self {
             RecordCipher::Noise(state) => state.read_message(*nonce, sealed, out).map_err(|_| DecryptError)?,

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 /// Stands for the address in a name clash with the refusing node itself.
 pub(super) const HERE: &str = "here";
-/// After a node has moved, its peers take the old process for running for at most 7 s.
+/// How long a name clash must last to prove that a second process runs with this node's id. A clash also occurs after a
+/// node has moved, because its peers consider the old process alive for up to 7 s.
 const CLASH_TIME: Duration = Duration::from_secs(12);
 const REPORTED_MAX: usize = 4;
 const TEXT_CHARS_MAX: usize = 400;
@@ -21,7 +22,7 @@ pub(super) struct Refusals(Mutex<BTreeMap<Option<String>, (Instant, String)>>);
 impl Refusals {
     pub(super) fn note(&self, dialled: Option<String>, refusal: &HandshakeError, text: &str) {
         use HandshakeError::{Ended, Myself, OtherDial, Stopping, Superseded};
-        // These end by themselves.
+        // These refusals are transient and need no operator, so they are not reported.
         if !matches!(refusal, OtherDial | Myself | Stopping | Ended { .. } | Superseded { .. }) {
             lock(&self.0).insert(dialled, (Instant::now(), text.chars().take(TEXT_CHARS_MAX).collect()));
         }

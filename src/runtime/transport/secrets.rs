@@ -1,7 +1,7 @@
 //! The cluster secrets that are valid now: one, or two during a rotation.
 //!
-//! A node dials with the first secret of its file, and admits both. It follows a change of the file only if one secret
-//! stays. Any other change would cut the node off from the peers whose files have not changed yet.
+//! A node dials with the first secret of its file, and admits both. It adopts a changed file only if that still has one
+//! of the secrets in use. Any other change would cut the node off from the peers whose files have not changed yet.
 
 use super::config::{Credentials, Security};
 use super::keys::ClusterSecret;
@@ -25,7 +25,7 @@ pub(super) struct Secrets {
 impl Secrets {
     pub(super) fn new(security: Security, file: Option<PathBuf>) -> Self {
         let own = if let Security::Secured(credentials) = &security { Some(credentials.secret.clone()) } else { None };
-        // A pipe can be read only once.
+        // Watch only a regular file. The secret may have come from a pipe, which can be read only once.
         let file = file.filter(|file| own.is_some() && file.is_file());
         // Prefer the file. A node that restarts within its process is configured with the secret of its first start,
         // which a rotation may have replaced since.

@@ -28,7 +28,8 @@ use std::time::{Duration, Instant};
 pub(super) struct Admitted {
     pub(super) peer: Arc<PeerLink>,
     who: PeerIdentity,
-    /// The handshake in the node's count and, if the peer has dialled, in the peer's count.
+    /// Guards that keep the handshake counted as open: in `TransportState::handshakes`, and also in
+    /// `PeerLink::accepted` if the peer has dialled.
     handshake: (OpenHandshake, Option<OpenHandshake>),
 }
 
@@ -138,9 +139,10 @@ impl TransportState {
         if let Ok(_) | Err(OtherCluster | NotAPeer { .. } | SlotTaken { .. } | Ended { .. } | Superseded { .. }) =
             judged
             && let Some(claim) = hello.claim.clone().filter(|_| self.is_foreign(hello))
-            // Two clusters may use the same names for their nodes, and meeting through an outdated address is no split
-            // brain. But a node that has bootstrapped a cluster alone may be a member that has lost its disk, whatever
-            // its names are.
+            // Two unrelated clusters may use the same node names, and may meet through an outdated address. That is no
+            // split brain, so do not report a node whose host names show that it is meant for another cluster. The
+            // exception is a cluster that one node has bootstrapped alone, on either side: that node may be a member
+            // that has lost its disk, whatever its host names are.
             && (claim.is_alone || self.is_alone() || !self.hello().is_meant_for_other_cluster(hello))
         {
             let (node, name) = (hello.incarnation.node, hello.name.clone());
@@ -290,7 +292,7 @@ impl TransportState {
     /// An admitted peer knows a newer incarnation of this node, or a decision that ended this one. Reports to
     /// the node, once, that it has to restart with a number of at least `at_least`.
     fn superseded(&self, at_least: u64, refusal: &HandshakeError, remote: &dyn std::fmt::Display) {
-        // The node would store a number that is too high, and could never start again.
+        // Ignore an impossible number. The node would store it, and its peers would refuse all its later incarnations.
         if at_least > INCARNATION_MAX {
             log::error!(
                 target: "nodewright::link",
