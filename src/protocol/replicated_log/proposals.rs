@@ -154,11 +154,13 @@ impl Proposals {
         now: Time,
         needs_room: impl Fn(&Proposal) -> bool,
     ) -> Vec<Reply<Propose>> {
+        // This comes before their release: the caller may have written newer data through another node meanwhile.
+        let mut refused = self.refuse_awaiting_space(|reply| reply.is_abandoned() || reply.deadline() <= now);
         if room != Room::Short {
             self.awaiting_space.drain(..).rev().for_each(|proposal| self.waiting.push_front(proposal));
         }
         if room == Room::Enough {
-            return Vec::new();
+            return refused;
         }
         for proposal in std::mem::take(&mut self.waiting) {
             // A deletion must not overtake the write that it deletes.
@@ -166,9 +168,15 @@ impl Proposals {
             let must_wait = proposal.deadline().is_some() && (is_behind || needs_room(&proposal));
             (if must_wait { &mut self.awaiting_space } else { &mut self.waiting }).push_back(proposal);
         }
+        refused.extend(self.refuse_awaiting_space(|reply| room == Room::None || reply.deadline() <= now));
+        refused
+    }
+
+    /// Removes the commands that wait for disk space and whose call `is_over`. Returns their callers.
+    fn refuse_awaiting_space(&mut self, is_over: impl Fn(&Reply<Propose>) -> bool) -> Vec<Reply<Propose>> {
         let mut refused = Vec::new();
         self.awaiting_space.retain(|proposal| match &proposal.proposer {
-            Proposer::Call(reply, _) if room == Room::None || reply.deadline() <= now => {
+            Proposer::Call(reply, _) if is_over(reply) => {
                 self.bytes -= proposal.body.len() as u64;
                 refused.push(reply.clone());
                 false
@@ -426,6 +434,23 @@ mod tests {
             true
         });
         assert_eq!(channels, [NO_EFFECT, Kind(1)]);
+    }
+
+    #[test]
+    fn a_command_whose_call_has_ended_while_it_waited_for_space_is_never_sent() {
+        let (mut abandoned, (_, caller)) = (call(0, 1 << 60), crate::component::answer_slot());
+        if let Proposer::Call(reply, _) = &mut abandoned.proposer {
+            *reply = reply.clone().awaited_by(caller.waiter());
+        }
+        let mut proposals = Proposals::default();
+        for proposal in [abandoned, call(1, 10), call(2, 1 << 60)] {
+            assert!(proposals.add(proposal, 100));
+        }
+        assert!(proposals.screen(Room::Short, Time(0), |_| true).is_empty());
+        assert_eq!(numbers(&mut proposals, (7, 1), 0, 9), [0u64; 0], "all wait for space");
+        drop(caller);
+        assert_eq!(proposals.screen(Room::Enough, Time(10), |_| true).len(), 2);
+        assert_eq!(numbers(&mut proposals, (7, 1), 10, 9), [1]);
     }
 
     #[test]
