@@ -28,7 +28,7 @@ const ROUNDS_TO_YIELD: u32 = 10;
 
 /// The positions that the peers have reported, and the peers that have diverged from this replica.
 #[derive(Default)]
-pub(super) struct Histories {
+pub(super) struct DivergenceDetector {
     /// The newest report of each replica.
     positions: BTreeMap<u64, Position>,
     /// For each replica, a reported index that this replica has yet to apply, and the hash there.
@@ -50,7 +50,7 @@ fn position(engine: &Engine, state: &ReplicatedState) -> Position {
     }
 }
 
-impl Histories {
+impl DivergenceDetector {
     /// Sends this replica's position to these replicas now, as at a first contact.
     pub(super) fn greet(
         &mut self,

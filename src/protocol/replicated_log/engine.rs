@@ -9,7 +9,7 @@
 //! a live quorum before a voter is removed ([`QuorumProbe`]).
 
 use super::entry_cache::EntryCache;
-use super::level::put_mark;
+use super::level::put_level;
 use super::members::ConfChange;
 use super::mix;
 use super::wire::{Fingerprint, GroupConfig, LocalPosition, SnapshotMeta, WireEntry, WireMessage};
@@ -218,7 +218,7 @@ impl Engine {
     /// Proposes a membership change on the leader. Returns false if that is impossible now.
     pub(super) fn propose_change(&mut self, change: &ConfChange, level: u8) -> bool {
         let mut context = Vec::new();
-        put_mark(&mut context, level);
+        put_level(&mut context, level);
         crate::base::codec::put_head(&mut context, change);
         self.leads() && self.raw.propose_conf_change(context, change.to_raft()).is_ok()
     }

@@ -1,6 +1,6 @@
 //! The header of a log entry. The header identifies the proposal, so that it is applied only once.
 
-use super::level::{put_mark, take_mark};
+use super::level::{put_level, take_level};
 use super::mix;
 use crate::base::codec::{put_head, take_head};
 use crate::base::id::{Incarnation, Kind};
@@ -119,7 +119,7 @@ impl EntryHeader {
 
     pub(super) fn encode(&self, level: u8, body: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(48 + body.len());
-        put_mark(&mut out, level);
+        put_level(&mut out, level);
         put_head(&mut out, self);
         out.extend_from_slice(body);
         out
@@ -127,14 +127,14 @@ impl EntryHeader {
 
     /// The head and the body of an entry.
     pub(super) fn decode(entry: &Bytes) -> Option<(EntryHeader, Bytes)> {
-        let (_, mark) = take_mark(entry);
+        let (_, mark) = take_level(entry);
         let (head, at) = take_head(&entry[mark..])?;
         Some((head, entry.slice(mark + at..)))
     }
 
     /// Returns the origin and the number of an entry.
     pub(super) fn id_of(entry: &[u8]) -> Option<(Incarnation, u64)> {
-        take_head::<EntryHeader>(&entry[take_mark(entry).1..]).map(|(head, _)| (head.origin, head.number))
+        take_head::<EntryHeader>(&entry[take_level(entry).1..]).map(|(head, _)| (head.origin, head.number))
     }
 }
 

@@ -120,14 +120,14 @@ impl RuleChange {
 }
 
 /// Begins an entry of this level.
-pub(super) fn put_mark(out: &mut Vec<u8>, level: u8) {
+pub(super) fn put_level(out: &mut Vec<u8>, level: u8) {
     if level > 1 {
         out.extend([MARK[0], MARK[1], level]);
     }
 }
 
 /// Returns the level of an entry, and the length of its mark.
-pub(super) fn take_mark(entry: &[u8]) -> (u8, usize) {
+pub(super) fn take_level(entry: &[u8]) -> (u8, usize) {
     entry.strip_prefix(&MARK).and_then(<[u8]>::first).map_or((1, 0), |level| (*level, MARK.len() + 1))
 }
 

@@ -265,7 +265,7 @@ impl Proposals {
     }
 
     /// For the mutant `AckBeforeMajority`: takes the callers of all sent proposals, as if these were committed.
-    pub(super) fn believe(&mut self) -> Vec<Reply<Propose>> {
+    pub(super) fn assume_committed(&mut self) -> Vec<Reply<Propose>> {
         let sent = self.open.iter_mut().take(self.sent);
         let calls = sent.filter(|it| matches!(it.proposer, Proposer::Call(..)));
         calls

@@ -184,7 +184,7 @@ impl Reads {
     }
 
     /// For the mutant `LeaseRead`: gives the new reads this index, without asking a majority.
-    pub(super) fn believe(&mut self, index: u64) {
+    pub(super) fn assume_index(&mut self, index: u64) {
         for read in &mut self.waiting {
             if read.stage == ReadStage::Unasked {
                 read.stage = ReadStage::At(index);

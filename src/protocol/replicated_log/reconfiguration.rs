@@ -6,7 +6,7 @@
 use super::VOTERS_MAX;
 use super::calls::RemoveMember;
 use super::config::Config;
-use super::divergence::Histories;
+use super::divergence::DivergenceDetector;
 use super::engine::{Engine, ProbeRound};
 use super::event::MembersOverdue;
 use super::group::Group;
@@ -378,7 +378,7 @@ impl LastChange {
     pub(super) fn advance(
         &mut self,
         (me, durable_round): (u64, u64),
-        histories: &mut Histories,
+        histories: &mut DivergenceDetector,
         (engine, state): (&Engine, &ReplicatedState),
         peers: &Group,
         cx: &mut Context<'_, impl Host>,

@@ -8,7 +8,7 @@ use super::callers::Callers;
 use super::calls::{CompactLog, LogFigures};
 use super::config::Config;
 use super::disk_space::{DiskReserve, Indexes, InterruptedCompaction, ManualCompaction, VoterSpace};
-use super::divergence::{Histories, StateHashes};
+use super::divergence::{DivergenceDetector, StateHashes};
 use super::engine::{DurableState, ElectionBackoff, Engine, EngineReady};
 use super::entry::EntryHeader;
 use super::event::{FileDamaged, LogApplied, SnapshotInstalled, StateDiverged, TornTail};
@@ -75,7 +75,7 @@ pub(super) struct Replica {
     markers: DirectoryMarkers,
     scrubber: Scrubber,
     disk_probe: DiskProbe,
-    histories: Histories,
+    histories: DivergenceDetector,
     hashes: StateHashes,
     leadership: Leadership,
     backlog: Backlog,
@@ -184,7 +184,7 @@ impl Replica {
             markers,
             scrubber: Scrubber::new(id, config),
             disk_probe: DiskProbe::default(),
-            histories: Histories::default(),
+            histories: DivergenceDetector::default(),
             transfers: SnapshotTransfers::new(config.clone()),
             catch_ups: CatchUps::default(),
             manual_compaction: ManualCompaction::default(),
@@ -788,13 +788,13 @@ impl Replica {
         }
         if planted!(self.config.mutant, AckBeforeMajority) && engine.leads() {
             let done = ProposalReply { term: engine.term(), index: engine.last(), synced: 1, reply: Bytes::new() };
-            callers.proposals.believe().into_iter().for_each(|reply| reply.send(Ok(done.clone()), cx));
+            callers.proposals.assume_committed().into_iter().for_each(|reply| reply.send(Ok(done.clone()), cx));
         }
         if !self.applier.is_full() {
             self.leadership.propose(engine, cx);
         }
         if planted!(self.config.mutant, LeaseRead) && engine.leads() {
-            callers.reads.believe(state.applied);
+            callers.reads.assume_index(state.applied);
         }
         if let Some(context) = callers.reads.attempt(cx.now()) {
             engine.read_index(context);

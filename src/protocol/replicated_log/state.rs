@@ -12,7 +12,7 @@
 
 use super::config::Config;
 use super::entry::{EntryHeader, IdempotencyKey, NO_EFFECT, RequestKey, StoredKey};
-use super::level::{Limits, RULES, RuleChange, Rules, take_mark};
+use super::level::{Limits, RULES, RuleChange, Rules, take_level};
 use super::members::{ConfChange, GroupMember, InitialMembers, VoterEntries};
 use super::old_data::first_release::FirstRelease;
 use super::outcomes::{KeyRefusal, NumberedKeys, Outcomes};
@@ -260,7 +260,7 @@ impl ReplicatedState {
     /// This program cannot apply the entry. The state must not be used afterwards.
     pub(super) fn apply(&mut self, at: LogId, entry: &Bytes) -> Result<ApplyOutcome, String> {
         self.applied = at.index;
-        let Some((head, body)) = EntryHeader::decode(entry).filter(|_| take_mark(entry).0 <= self.rules.level) else {
+        let Some((head, body)) = EntryHeader::decode(entry).filter(|_| take_level(entry).0 <= self.rules.level) else {
             return self.undecodable();
         };
         if head.ends_period() {
@@ -703,7 +703,7 @@ crate::base::codec::pinned::pinned!(log_snapshot_head: SnapshotHead);
 
 /// Decodes a change of the members. The engine's own change, which leaves a joint configuration, is empty.
 pub(super) fn decode_change(entry: &WireEntry, state: &ReplicatedState) -> Result<Option<ConfChange>, String> {
-    let (change, (level, _)) = (read_change(entry), take_mark(&entry.payload));
+    let (change, (level, _)) = (read_change(entry), take_level(&entry.payload));
     match change.is_none() && !entry.payload.is_empty() || level > state.rules().level {
         true => Err(undecodable(entry.index)),
         false => Ok(change),
@@ -712,7 +712,7 @@ pub(super) fn decode_change(entry: &WireEntry, state: &ReplicatedState) -> Resul
 
 /// Returns the change of the members in an entry, whatever its level.
 pub(super) fn read_change(entry: &WireEntry) -> Option<ConfChange> {
-    postcard::from_bytes(&entry.payload[take_mark(&entry.payload).1..]).ok()
+    postcard::from_bytes(&entry.payload[take_level(&entry.payload).1..]).ok()
 }
 
 #[cfg(test)]

@@ -16,12 +16,12 @@ const TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_se
 ///
 /// The node renews the lease until [`ReleaseLease`], or until all clones are dropped.
 #[derive(Clone, Debug)]
-pub struct HeldLease(Arc<Tenure>);
+pub struct HeldLease(Arc<LeaseState>);
 
 /// The state that the holder shares with the map's component. The holder reads it directly, so its answer cannot become
 /// outdated in a queue.
 #[derive(Debug)]
-struct Tenure {
+struct LeaseState {
     lock: Option<Bytes>,
     ttl: Duration,
     id: AtomicU64,
@@ -105,8 +105,8 @@ impl AcquireLease {
     }
 
     fn of(lock: Option<Bytes>, ttl: Duration, waits: bool) -> Self {
-        let tenure = Tenure { lock, ttl, id: 0.into(), valid_until: 0.into(), is_over: false.into() };
-        AcquireLease { lease: HeldLease(Arc::new(tenure)), waits }
+        let state = LeaseState { lock, ttl, id: 0.into(), valid_until: 0.into(), is_over: false.into() };
+        AcquireLease { lease: HeldLease(Arc::new(state)), waits }
     }
 
     /// Returns the lease that the reply will contain. Releasing it before the reply cancels the call.

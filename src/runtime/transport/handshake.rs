@@ -15,7 +15,7 @@ use super::hello::{
 };
 use super::keys::{ClusterSecret, PublicKey, resolver};
 use super::planted::Mutant;
-use super::records::{DecryptError, RecordCipher};
+use super::records::{CipherError, RecordCipher};
 use crate::component::ClusterClaim;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -73,8 +73,8 @@ impl From<io::Error> for HandshakeFailure {
     }
 }
 
-impl From<DecryptError> for HandshakeFailure {
-    fn from(_: DecryptError) -> Self {
+impl From<CipherError> for HandshakeFailure {
+    fn from(_: CipherError) -> Self {
         HandshakeFailure::Refusing(HandshakeError::Garbled)
     }
 }
@@ -290,9 +290,9 @@ fn secret_of(security: &Security) -> Option<ClusterSecret> {
 
 /// Decodes a message and the fields that follow it. Versions before 0.3.0 send only the message, and are refused.
 fn decode<T: DeserializeOwned, Tail: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Tail), HandshakeFailure> {
-    match postcard::take_from_bytes(bytes).map_err(|_| DecryptError)? {
+    match postcard::take_from_bytes(bytes).map_err(|_| CipherError)? {
         (_, []) => Err(HandshakeFailure::Refusing(HandshakeError::Outdated)),
-        (message, tail) => Ok((message, postcard::from_bytes(tail).map_err(|_| DecryptError)?)),
+        (message, tail) => Ok((message, postcard::from_bytes(tail).map_err(|_| CipherError)?)),
     }
 }
 
@@ -324,11 +324,11 @@ enum HandshakeCipher {
 }
 
 impl HandshakeCipher {
-    fn new(security: &Security, mode: SealMode, prologue: &[u8], dialling: bool) -> Result<Self, DecryptError> {
+    fn new(security: &Security, mode: SealMode, prologue: &[u8], dialling: bool) -> Result<Self, CipherError> {
         let (Security::Secured(credentials), Some(name)) = (security, mode.noise()) else {
             return Ok(HandshakeCipher::Plain);
         };
-        let params: NoiseParams = name.parse().map_err(|_| DecryptError)?;
+        let params: NoiseParams = name.parse().map_err(|_| CipherError)?;
         let secret = if is(security, Mutant::SecretNotMixed) { [0; 32] } else { credentials.secret.0 };
         let build = || {
             let builder = Builder::with_resolver(params, Box::new(resolver()))
@@ -337,22 +337,22 @@ impl HandshakeCipher {
                 .local_private_key(&credentials.keys.private)?;
             if dialling { builder.build_initiator() } else { builder.build_responder() }
         };
-        let state = build().map_err(|_: snow::Error| DecryptError)?;
+        let state = build().map_err(|_: snow::Error| CipherError)?;
         Ok(HandshakeCipher::Noise(Box::new(state)))
     }
 
-    fn write(&mut self, payload: &[u8]) -> Result<Vec<u8>, DecryptError> {
+    fn write(&mut self, payload: &[u8]) -> Result<Vec<u8>, CipherError> {
         let HandshakeCipher::Noise(state) = self else { return Ok(payload.to_vec()) };
         let mut message = vec![0; payload.len() + 256];
-        let length = state.write_message(payload, &mut message).map_err(|_| DecryptError)?;
+        let length = state.write_message(payload, &mut message).map_err(|_| CipherError)?;
         message.truncate(length);
         Ok(message)
     }
 
-    fn read_bytes(&mut self, message: &[u8]) -> Result<Vec<u8>, DecryptError> {
+    fn read_bytes(&mut self, message: &[u8]) -> Result<Vec<u8>, CipherError> {
         let HandshakeCipher::Noise(state) = self else { return Ok(message.to_vec()) };
         let mut payload = vec![0; message.len()];
-        let length = state.read_message(message, &mut payload).map_err(|_| DecryptError)?;
+        let length = state.read_message(message, &mut payload).map_err(|_| CipherError)?;
         payload.truncate(length);
         Ok(payload)
     }
@@ -366,7 +366,7 @@ impl HandshakeCipher {
         state.get_remote_static()?.try_into().ok().map(PublicKey)
     }
 
-    fn finish(self) -> Result<RecordCipher, DecryptError> {
+    fn finish(self) -> Result<RecordCipher, CipherError> {
         match self {
             HandshakeCipher::Noise(state) => RecordCipher::noise(*state),
             HandshakeCipher::Plain => Ok(RecordCipher::Plain),

@@ -21,7 +21,7 @@ use super::ReceivedBlock;
 use super::clock::TransportClock;
 use super::config::{FrameDirection, FrameObserver};
 use super::keys::ClusterSecret;
-use super::records::{DecryptError, RecordCipher};
+use super::records::{CipherError, RecordCipher};
 use crate::base::id::{Incarnation, Kind};
 use crate::base::time::Time;
 use crate::component::{EndReason, Lane, PeerRole};
@@ -525,7 +525,7 @@ impl OutgoingRecords {
         &mut self,
         frames: impl Iterator<Item = (FrameHeader, Bytes)>,
         SessionWriter { seal, nonce, .. }: &mut SessionWriter,
-    ) -> Result<(), DecryptError> {
+    ) -> Result<(), CipherError> {
         let mut end = 0;
         self.plain.clear();
         for (header, block) in frames {

@@ -39,16 +39,16 @@ pub(super) enum RecordCipher {
 /// A record or handshake message cannot be decrypted or decoded, for example because it was modified in transit. Also
 /// stands for any other failure of the cipher, including one during encryption.
 #[derive(Debug)]
-pub(super) struct DecryptError;
+pub(super) struct CipherError;
 
 impl RecordCipher {
-    pub(super) fn noise(handshake: HandshakeState) -> Result<Self, DecryptError> {
-        let state = handshake.into_stateless_transport_mode().map_err(|_| DecryptError)?;
+    pub(super) fn noise(handshake: HandshakeState) -> Result<Self, CipherError> {
+        let state = handshake.into_stateless_transport_mode().map_err(|_| CipherError)?;
         Ok(RecordCipher::Noise(Box::new(state)))
     }
 
     /// Appends `plain` to `out` as records; counts `nonce` up.
-    pub(super) fn seal(&self, nonce: &mut u64, plain: &[u8], out: &mut Vec<u8>) -> Result<(), DecryptError> {
+    pub(super) fn seal(&self, nonce: &mut u64, plain: &[u8], out: &mut Vec<u8>) -> Result<(), CipherError> {
         let end = self.seal_at(nonce, plain, out, out.len())?;
         out.truncate(end);
         Ok(())
@@ -62,12 +62,12 @@ impl RecordCipher {
         plain: &[u8],
         out: &mut Vec<u8>,
         mut at: usize,
-    ) -> Result<usize, DecryptError> {
+    ) -> Result<usize, CipherError> {
         for piece in plain.chunks(PLAIN_MAX) {
             out.resize(out.len().max(at + LENGTH + piece.len() + TAG), 0);
             let sealed = &mut out[at + LENGTH..];
             let length = match self {
-                RecordCipher::Noise(state) => state.write_message(*nonce, piece, sealed).map_err(|_| DecryptError)?,
+                RecordCipher::Noise(state) => state.write_message(*nonce, piece, sealed).map_err(|_| CipherError)?,
                 RecordCipher::Plain => {
                     sealed[..piece.len()].copy_from_slice(piece);
                     piece.len()
@@ -83,9 +83,9 @@ impl RecordCipher {
 
     /// Decrypts one record into `out` and returns the plaintext length. `out` must be at least as long as `sealed`.
     /// With a shorter buffer, Noise needs an allocation, and `Plain` panics.
-    pub(super) fn open(&self, nonce: &mut u64, sealed: &[u8], out: &mut [u8]) -> Result<usize, DecryptError> {
+    pub(super) fn open(&self, nonce: &mut u64, sealed: &[u8], out: &mut [u8]) -> Result<usize, CipherError> {
         let length = match self {
-            RecordCipher::Noise(state) => state.read_message(*nonce, sealed, out).map_err(|_| DecryptError)?,
+            RecordCipher::Noise(state) => state.read_message(*nonce, sealed, out).map_err(|_| CipherError)?,
             RecordCipher::Plain => {
                 out[..sealed.len()].copy_from_slice(sealed);
                 sealed.len()

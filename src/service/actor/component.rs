@@ -11,7 +11,7 @@ use super::definition::{Actor, FullName};
 use super::health::{Health, Observed};
 use super::holds::ScopedKey;
 use super::lease::{HostLease, ShardLease, Step};
-use super::ledger::{Found, Handover, Usage};
+use super::ledger::{Found, ShardRecords, Usage};
 use super::maintenance::{Maintenance, MaintenanceStep, RoundChecked, RoundDue};
 use super::outbox::{Allowances, Delivery};
 use super::owner::{Address, MAIL_BYTES_MAX, Owner};
@@ -68,7 +68,7 @@ const AWAITS_LEVEL: &str =
 
 type Cx<'a, 'b, A> = &'a mut Context<'b, ActorHost<A>>;
 /// The place and the handover of a shard, and the time of the state machine.
-type Opening = Result<(Option<Place>, Handover, Duration), CallError>;
+type Opening = Result<(Option<Place>, ShardRecords, Duration), CallError>;
 type Proposed = Result<Committed<Result<Vec<u16>, String>>, CallError>;
 
 /// Defines a call of [`ActorHost`].

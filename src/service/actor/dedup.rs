@@ -6,7 +6,7 @@
 use super::definition::Actor;
 use super::encoding::decode_exactly;
 use super::holds::ScopedKey;
-use super::ledger::{Handover, KEY_LIFE_MS, RECORD_BYTES, Receipt};
+use super::ledger::{KEY_LIFE_MS, RECORD_BYTES, Receipt, ShardRecords};
 use super::stored_value::{described_answer, recalled_answer};
 use super::wire::{Outcome, RequestHead, hash, mix};
 use nodewright::Encoding;
@@ -36,7 +36,7 @@ pub(super) struct Dedup {
 }
 
 impl Dedup {
-    pub(super) fn of(handover: Handover, now: Time) -> Self {
+    pub(super) fn of(handover: ShardRecords, now: Time) -> Self {
         let mut dedup = Dedup { senders: handover.senders, ..Dedup::default() };
         handover.keyed.into_iter().for_each(|(key, (_, receipt))| dedup.keep(key, receipt, now));
         dedup

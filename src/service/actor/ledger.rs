@@ -200,7 +200,7 @@ pub(super) struct Usage {
 
 /// What a new owner reads when it opens a shard. States are loaded later, when their actors get a message.
 #[derive(Serialize, Deserialize, Clone, Default)]
-pub(super) struct Handover {
+pub(super) struct ShardRecords {
     pub(super) timers: BTreeMap<(String, String), StoredTimer>,
     /// For each sender: the time of its last change, and its receipts by number.
     pub(super) senders: BTreeMap<Incarnation, (u64, BTreeMap<u64, Receipt>)>,
@@ -267,7 +267,7 @@ struct StoredShard {
     last: (u64, u64),
     /// Empty bytes are a tombstone, which hides an older state in the shipment or the database.
     states: BTreeMap<String, Bytes>,
-    handover: Handover,
+    handover: ShardRecords,
     /// Caches the size of the senders' receipts. It is cleared when they may have changed.
     #[serde(skip)]
     sender_bytes: OnceCell<u64>,
@@ -386,7 +386,7 @@ impl Ledger {
         all.into_iter().take(limit).take_while(fits).cloned().collect()
     }
 
-    pub(super) fn handover(&self, shard: u16) -> Handover {
+    pub(super) fn handover(&self, shard: u16) -> ShardRecords {
         self.shards.get(&shard).map(|shard| shard.handover.clone()).unwrap_or_default()
     }
 
@@ -400,7 +400,7 @@ impl Ledger {
         shard.sender_bytes.take();
         holds.into_iter().for_each(|(key, hold)| self.holds.add(key, hold));
         mail.into_iter().for_each(|change| shard.handover.mail.apply(change, &mut self.bytes));
-        let Handover { timers, senders, keyed, .. } = &mut shard.handover;
+        let ShardRecords { timers, senders, keyed, .. } = &mut shard.handover;
         for key in cleared {
             let own = (key.clone(), String::new())..(format!("{key}\0"), String::new());
             for ((key, name), timer) in timers.extract_if(own, |_, _| true) {

@@ -12,7 +12,7 @@ use super::definition::Actor;
 use super::drain::{ActiveTurn, Drain, Turns};
 use super::holds::ScopedKey;
 use super::lease::ShardLease;
-use super::ledger::{Handover, MailChange};
+use super::ledger::{MailChange, ShardRecords};
 use super::outbox::{Allowances, Delivery};
 use super::placement::{HostId, Placement};
 use super::settings::Limits;
@@ -55,7 +55,7 @@ struct Opening {
     shard: u16,
     epoch: u64,
     shard_lease: Arc<ShardLease>,
-    handover: Handover,
+    handover: ShardRecords,
     clock: Clock,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Owner<A: Actor> {
     shards: Vec<Option<Shard<A>>>,
     /// For each shard, the highest epoch that this node has closed. Later requests for it are answered with `Moved`.
     closed: BTreeMap<u16, u64>,
-    /// The shards and epochs whose `Handover` (timers, receipts and stored messages) has not been requested from the
+    /// The shards and epochs whose `ShardRecords` (timers, receipts and stored messages) has not been requested from the
     /// log yet.
     unopened: Vec<(u16, u64)>,
     openings: Vec<Opening>,
@@ -320,7 +320,7 @@ impl<A: Actor> Owner<A> {
         &mut self,
         (shard, epoch): (u16, u64),
         shard_lease: Arc<ShardLease>,
-        handover: Handover,
+        handover: ShardRecords,
         clock: Clock,
         now: Time,
     ) {

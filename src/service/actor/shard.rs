@@ -8,7 +8,7 @@ use super::definition::Actor;
 use super::holds::{Hold, ScopedKey};
 use super::inbox::Attempt;
 use super::lease::ShardLease;
-use super::ledger::{Handover, MESSAGE_BYTES, MailChange, Number, Receipt, Received, StoredMessage, StoredTimer};
+use super::ledger::{MESSAGE_BYTES, MailChange, Number, Receipt, Received, ShardRecords, StoredMessage, StoredTimer};
 use super::origin::{Origin, SURELY_HELD};
 use super::settings::{KEY_MINUTES, Limits};
 use super::timers::{Clock, Timer, TimerFailed, Timers};
@@ -329,7 +329,7 @@ impl<A: Actor> Shard<A> {
         self.actors.get(key).and_then(|slot| slot.mailbox.as_ref()).map_or(0, |mailbox| mailbox.bytes)
     }
 
-    pub(super) fn open(&mut self, shard_lease: Arc<ShardLease>, mut handover: Handover, clock: Clock, now: Time) {
+    pub(super) fn open(&mut self, shard_lease: Arc<ShardLease>, mut handover: ShardRecords, clock: Clock, now: Time) {
         handover.senders.retain(|_, _| !planted!(self.limits.mutant, OutcomesForgotten));
         handover.keyed.retain(|_, _| !planted!(self.limits.mutant, KeysForgotten));
         handover.timers.retain(|_, _| !planted!(self.limits.mutant, TimersForgotten));
@@ -496,8 +496,8 @@ impl<A: Actor> Shard<A> {
                     // With a database, an old state may not be in the log, so replacing it counts as freeing nothing,
                     // and the message must wait for a shipment. But if the log has no states to ship, only the handlers
                     // of stored messages can make room, so these are exempt.
-                    let frees_no_state = uses_database && (has_states || !is_stored);
-                    let over = || Box::new(OverBudget { timers: sizes(), own_bytes, frees_no_state });
+                    let may_be_in_database = uses_database && (has_states || !is_stored);
+                    let over = || Box::new(OverBudget { timers: sizes(), own_bytes, may_be_in_database });
                     let may_send = !(is_timer && is_twice_full);
                     let mut input: Input =
                         entry.input::<A>(&self.limits, (is_full && !is_timer).then(over), may_send, now);
@@ -711,7 +711,7 @@ fn as_received<A: Actor>(key: &str, timer: &Timer) -> Received {
 // These two functions sort. As methods of the generic `Shard`, the sort would be compiled again for each type of actor.
 
 /// Takes the stored timers, the earliest first.
-fn take_timers(handover: &mut Handover) -> Vec<((String, String), StoredTimer)> {
+fn take_timers(handover: &mut ShardRecords) -> Vec<((String, String), StoredTimer)> {
     let mut timers = Vec::from_iter(std::mem::take(&mut handover.timers));
     timers.sort_by_key(|(_, timer)| timer.due_ms);
     timers

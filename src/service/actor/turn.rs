@@ -104,7 +104,7 @@ pub(super) struct OverBudget {
     /// The size of the stored message that is being handled.
     pub(super) own_bytes: usize,
     /// The old state may be in the database, where it takes none of the budget.
-    pub(super) frees_no_state: bool,
+    pub(super) may_be_in_database: bool,
 }
 
 impl OverBudget {
@@ -391,7 +391,7 @@ impl<A: Actor> Turn<A> {
                         state.len()
                     ));
                 }
-                if input.over_budget.as_ref().is_some_and(|it| it.frees_no_state || state.len() > bytes.len()) {
+                if input.over_budget.as_ref().is_some_and(|it| it.may_be_in_database || state.len() > bytes.len()) {
                     return Err(texts::BUDGET_USED.into());
                 }
                 **bytes = state.into();
@@ -558,7 +558,7 @@ impl<A: Actor> Turn<A> {
             }
             let (old_bytes, new_bytes) = match &running.over_budget {
                 _ if !running.is_stored && has_changed => (0, RECORD_BYTES as usize + self.key.len() + after.len()),
-                Some(budget) if budget.frees_no_state => (0, if has_changed { after.len() } else { 0 }),
+                Some(budget) if budget.may_be_in_database => (0, if has_changed { after.len() } else { 0 }),
                 _ if running.is_stored => (before.len(), after.len()),
                 _ => (0, 0),
             };
@@ -567,7 +567,7 @@ impl<A: Actor> Turn<A> {
                 && added + sent_bytes + new_bytes > freed + old_bytes
             {
                 // With a database, the next shipment makes room.
-                let cause = if budget.frees_no_state { Cause::Blocked } else { Cause::Temporary };
+                let cause = if budget.may_be_in_database { Cause::Blocked } else { Cause::Temporary };
                 return Err(Failure { why: texts::BUDGET_USED.into(), cause });
             }
             state = has_changed.then(|| Bytes::from(after));
