@@ -112,7 +112,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
 }
 
 impl AccessKey {
-    /// Makes a key of 32 random bytes.
+    /// Creates a key. The caller provides 32 random bytes as its `secret`.
     ///
     /// # Errors
     /// Says which argument is wrong.
@@ -284,7 +284,7 @@ impl KeyRing {
         all
     }
 
-    /// Returns the stored key, unless `key` was removed or replaced.
+    /// Returns the stored key that equals `key`, or `None` if `key` was removed or replaced.
     pub fn find_equal(&self, key: &AccessKey) -> Option<&AccessKey> {
         self.get(&key.name).filter(|present| *present == key)
     }

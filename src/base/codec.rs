@@ -254,7 +254,8 @@ impl BatchBuilder {
             self.run.clear();
             copy
         } else {
-            // A publisher ends its batch just after 64 KiB. Without spare room, the last message would copy the batch.
+            // A publisher ends a batch just after it exceeds 64 KiB. Keep up to 68 KiB of capacity for the next batch,
+            // so that its last message causes no reallocation and copy.
             let capacity = self.run.capacity().min(68 << 10);
             Bytes::from(std::mem::replace(&mut self.run, Vec::with_capacity(capacity)))
         };

@@ -66,8 +66,9 @@ impl ByClient {
         self.clients.get(&client).map_or(0, BTreeSet::len)
     }
 
-    /// Finds the connection that has to make room for one of `newcomer`. Returns also how many connections its client
-    /// has here. The newcomer counts for its own address.
+    /// Chooses the connection to close for a new one from `newcomer`: the one with the oldest progress, of the client
+    /// with the most connections in this index. Also returns that client's count. The new connection counts for
+    /// `newcomer`.
     fn longest_without_progress(&self, newcomer: IpAddr) -> Option<(ConnectionId, usize)> {
         let oldest = self.clients.iter().filter_map(|(client, entries)| {
             Some((entries.len() + usize::from(*client == newcomer), Reverse(*entries.first()?)))
@@ -188,7 +189,8 @@ impl<H> ConnectionLimit<H> {
         let busy = busy.unwrap_or(was_busy);
         (connection.busy, connection.active) = (busy, active);
         if (busy, active) != (was_busy, was_active) {
-            // In this order, the client's entries do not become empty and get freed in between.
+            // Insert before removing, so that the client's set does not become empty, which would free and reallocate
+            // it.
             self.index(busy).insert(client, (active, id));
             self.index(was_busy).remove(client, (was_active, id));
         }

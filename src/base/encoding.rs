@@ -222,7 +222,7 @@ pub fn fingerprint<T: Serialize + ?Sized>(value: &T) -> Result<u64, EncodingErro
 #[cfg(feature = "replicated_log")]
 pub fn steady_fingerprint<T: Serialize>(value: &T) -> Result<u64, EncodingError> {
     let first = fingerprint(value)?;
-    // Two equal hashes prove little if the nonce is short.
+    // A short nonce can repeat by chance, so hash several times before concluding that no part changes.
     if (0..round_trip::WALKS).all(|_| fingerprint(value) == Ok(first)) {
         return Ok(first);
     }

@@ -9,7 +9,8 @@
 
 use super::id::Kind;
 
-/// Each node announces this name in the handshake. Version 0.3.0 marks a message as private only for a peer that does.
+/// Each node announces this name in the handshake, because a node of version 0.3.0 marks messages as private only for
+/// peers that have announced it.
 pub const PRIVATE_MESSAGES: &str = "private_messages";
 /// The bit of the first byte that marks a message to one node.
 const PRIVATE: u8 = 2;

@@ -46,7 +46,7 @@ pub struct Measured {
 }
 
 impl Stopwatch {
-    /// Returns how much time has passed since the state's clock shows `clock`.
+    /// Measures for how long the state's clock has shown `clock`. The first measurement of a new value gives zero.
     pub(crate) fn measure(&mut self, clock: u64, now: Time) -> Measured {
         let since = self.shown.filter(|(shown, _)| *shown == clock).map_or(now, |(_, since)| since);
         self.shown = Some((clock, since));

@@ -65,7 +65,7 @@ pub(crate) trait Section: Sized + 'static {
 /// A setting with a wrong value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Wrong {
-    /// The call with the value.
+    /// The builder call that has set the wrong value, as text.
     pub(crate) call: String,
     pub(crate) problem: String,
     /// An example call with a valid value.
@@ -215,7 +215,7 @@ pub(crate) fn size(text: &str) -> Option<u64> {
         Some(_) => return None,
     };
     let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
-    // `1.000` could mean a thousand bytes.
+    // Refuse a decimal point in a plain number of bytes, because `1.000` could mean a thousand.
     if factor == 1 && number.contains('.') {
         return None;
     }
@@ -247,7 +247,8 @@ impl Setting for u64 {
 
 /// Reads `500ms`, `20s`, `1.5s`, `10m`, `2h`, `7d` or `1h 30m`, for files, variables, options and URLs alike.
 pub(crate) fn duration(text: &str) -> Option<Duration> {
-    // The parser panics if a sum overflows by exactly one second, as `18446744073709551615s1000ms` does. Such texts are longer.
+    // `humantime` panics if a sum overflows by exactly one second, as in `18446744073709551615s1000ms`. Such texts are
+    // longer than this limit, so they never reach the parser.
     const TEXT_BYTES_MAX: usize = 24;
     (text.len() <= TEXT_BYTES_MAX).then(|| humantime::parse_duration(text).ok())?
 }
@@ -349,7 +350,7 @@ impl Setting for Vec<String> {
     }
 
     fn variable(text: &str) -> Value {
-        // An IPv6 address begins with a bracket, too.
+        // A TOML array is accepted too. A leading bracket does not prove one, because an IPv6 address also begins so.
         if let list @ Value::Array(_) = toml_value(text) {
             return list;
         }

@@ -98,7 +98,8 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
                     *node = child;
                 }
             }
-            // No load in these loops depends on another one.
+            // Touch the nodes of this level. The memory loads do not depend on each other, so their cache misses
+            // overlap.
             black_box(nodes.iter().map(|node| node.len()).sum::<usize>());
             black_box(nodes.iter().fold(0, |sum, node| match node {
                 TreeNode::Leaf(entries) => entries.iter().fold(sum, |sum, (key, _)| sum ^ rank(key)),
@@ -242,7 +243,8 @@ fn insert<K: Clone + Ord, V: Clone>(
             Some((middle, Arc::new(TreeNode::Leaf(right))))
         }
         TreeNode::Inner(children) => {
-            // Generated ids, and the documents of a snapshot, arrive in their order.
+            // Try the last child first, because generated ids and the documents of a snapshot arrive in ascending
+            // order.
             let is_last = children.last().is_some_and(|(bound, _)| *bound <= key);
             let at = if is_last { children.len() - 1 } else { child_at(children, |it| *it <= key) };
             let (middle, right) = insert(&mut children.get_mut(at)?.1, key, value, before)?;

@@ -73,9 +73,9 @@ impl FaultPlan {
         }
     }
 
-    /// Enables all faults, with fixed rates that are high enough to matter
-    /// within ten seconds. `down_max` is 1. Disks are honest when they are kept:
-    /// flipped bits and older disks are in [`DiskFaults::all`].
+    /// Enables all faults, with fixed rates that are high enough to matter within ten seconds. `down_max` is 1. Half of
+    /// the crashed nodes restart with an empty disk. The other disks keep their synced data intact: flipped bits and
+    /// disks that return to an older state need [`DiskFaults::all`].
     pub fn all() -> Self {
         let fault = |every, lasting| RecurringFault { every: millis(every), lasting: millis(lasting) };
         FaultPlan {
@@ -97,8 +97,8 @@ impl FaultPlan {
     }
 
     /// Returns a random plan. Each fault is disabled in one of three worlds, and otherwise has a random strength.
-    /// The plan's `down_max` is between 0 and the argument. Disks are kept and honest. If a protocol tolerates more,
-    /// set `disk_kept`, [`DiskFaults::flipped`] and [`DiskFaults::older`].
+    /// The plan's `down_max` is between 0 and the argument. A crashed node restarts with its disk, and synced data
+    /// stays intact. If a protocol tolerates more, set `disk_kept`, [`DiskFaults::flipped`] and [`DiskFaults::older`].
     pub fn draw(rng: &mut fastrand::Rng, down_max: usize) -> Self {
         let mut faults = FaultPlan::all();
         let strength = [0.2, 0.5, 1.0, 2.0][rng.usize(0..4)];
@@ -182,7 +182,7 @@ impl InjectedFault {
         InjectedFault::WallClock,
     ];
 
-    /// Returns whether this is a disk fault. Disk faults use a separate random generator.
+    /// Returns whether this is a disk error or a full disk. In `Randomness::Shared`, these use the disks' generator.
     pub(super) fn is_of_disks(self) -> bool {
         matches!(
             self,

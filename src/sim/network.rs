@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-/// One direction between two nodes. Frames pass one after the other, and streams take the time that is left.
+/// The bandwidth of one direction between two nodes. Frames are sent one after the other and have priority. Streams get
+/// the bandwidth that the frames leave.
 #[derive(Clone, Default)]
 pub(super) struct Bandwidth {
     /// Bytes per second; `None` is unlimited.
@@ -23,7 +24,7 @@ impl Bandwidth {
         self.rate = NonZeroU64::new(bytes_per_second);
     }
 
-    /// Returns all bytes that were sent.
+    /// Returns the number of bytes sent so far.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -116,7 +117,8 @@ impl SimNetwork {
         &mut self.path(from, to).bandwidth
     }
 
-    /// Returns whether two nodes have a thin link that has behaved like TCP so far.
+    /// Returns whether the link between two nodes has limited bandwidth, and no lost or reordered frame to recover from
+    /// (see `has_lost`). Such a link behaves like TCP: a late frame is only slow, and must not be retransmitted.
     pub(super) fn is_only_slow(&mut self, a: usize, b: usize) -> bool {
         (self.bandwidth(a, b).is_limited() || self.bandwidth(b, a).is_limited()) && !self.pair(a, b).has_lost
     }
@@ -183,7 +185,7 @@ pub(super) struct NetworkPath {
 #[cfg(feature = "lab")]
 #[derive(Default)]
 pub(super) struct DriverMutants {
-    /// In every link.
+    /// The bug that is planted in every link.
     pub(super) link: Option<link::Mutant>,
     /// A link's acknowledgements count as signs of life.
     pub(super) acks_heard: bool,

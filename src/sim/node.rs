@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Frames that wait for a paused node; more are lost.
+/// Maximum number of frames that wait for a paused node. Further frames are lost.
 const HELD_FRAMES_MAX: usize = 4096;
 /// The name of the user's component.
 pub(super) const APP: &str = "app";
@@ -31,8 +31,8 @@ pub(super) enum CellBody {
     App(Box<SimulatedUser>),
 }
 
-/// A component with its mailbox. The mailbox is bounded by what the
-/// component has outstanding and by the credit of deliveries and links.
+/// A *cell*: one component with its mailbox. The mailbox needs no limit of its own, because the component's outstanding
+/// requests and the flow control of deliveries and links bound its length.
 pub(super) struct SimCell {
     pub(super) kind: Kind,
     pub(super) body: CellBody,
@@ -41,7 +41,7 @@ pub(super) struct SimCell {
     pub(super) subscriptions: Vec<EventType>,
     pub(super) wants_credit: bool,
     pub(super) wants_load: bool,
-    /// Timers that are set, by the node's clock.
+    /// The pending timers, each with its deadline on the node's clock.
     pub(super) timers: Vec<(TimerId, Time)>,
     /// Time at which the disk finishes all operations requested so far.
     pub(super) disk_free_at: Time,
@@ -84,7 +84,8 @@ pub(super) struct SimNode {
     /// Incremented whenever an incarnation ends, to invalidate its scheduled events.
     pub(super) run: u32,
     pub(super) up: bool,
-    /// Whether the process has ended, and not only an incarnation that the supervisor replaces.
+    /// Whether the node's process has ended. False while the supervisor only replaces an incarnation, because the
+    /// node's tasks survive such a restart.
     pub(super) dead: bool,
     pub(super) started_at: Time,
     pub(super) paused: bool,
@@ -117,7 +118,7 @@ pub(super) struct SimNode {
     pub(super) streams: SimStreams,
     /// The disk. Survives restarts; only a machine crash loses unsynced data.
     pub(super) storage: Storage,
-    /// What each sync takes, besides the time of any disk operation.
+    /// Extra latency of each sync, in addition to the random latency of every disk operation.
     pub(super) sync_time: std::time::Duration,
     /// Times of the recent restarts that component faults caused.
     pub(super) recent_restarts: VecDeque<Time>,

@@ -1,6 +1,8 @@
-//! The way from handles and wakers into a world. They leave orders, which the world takes after each event.
+//! Connects node handles and wakers to a world. They cannot borrow the world, so they queue requests (*orders*), which
+//! the world executes after each event.
 //!
-//! **Bound.** The queue holds what one event, or the test between two runs, has ordered.
+//! **Bound.** The queue holds only the orders of one event, or those that the test makes while the world is not
+//! running.
 
 use crate::base::error::CallError;
 use crate::base::id::Kind;
@@ -23,7 +25,7 @@ pub(super) enum Order {
 #[derive(Default)]
 pub(super) struct Orders {
     queue: Mutex<Vec<Order>>,
-    /// Spares the world the lock while there are no orders.
+    /// Whether the queue has orders. The world checks this after each event, and takes the lock only if it is set.
     waiting: AtomicBool,
     closed: AtomicBool,
     now: AtomicU64,
@@ -55,7 +57,8 @@ impl Orders {
         std::mem::take(&mut queue)
     }
 
-    /// Drops the waiting orders and all later ones. A waiting task may hold a handle, and so keep itself alive.
+    /// Drops the queued orders, and refuses later ones. A queued task may hold a handle, which refers to this queue.
+    /// That reference cycle would otherwise leak.
     pub(super) fn close(&self) {
         self.closed.store(true, Ordering::Relaxed);
         drop(self.take());
@@ -82,7 +85,7 @@ impl Wake for TaskWaker {
 pub(crate) struct Port {
     node: usize,
     name: Arc<str>,
-    /// Locked, because the world can replace them while handles exist.
+    /// The node's components. Behind a lock, because `World::replace_stack` can change them while handles exist.
     components: Mutex<Vec<Kind>>,
     /// How far the node's clock has jumped, in nanoseconds.
     skew: AtomicU64,
@@ -90,7 +93,8 @@ pub(crate) struct Port {
     orders: Arc<Orders>,
 }
 
-/// Attached to a stack whose callbacks hold a handle. The world calls it when it gets the stack.
+/// A hook on a stack whose callbacks hold a node handle. The stack is built before its node's port exists, so the world
+/// calls the hook with the port when it gets the stack.
 pub(crate) struct PortWanted(pub(crate) Box<dyn Fn(Arc<Port>) + Send + Sync>);
 
 impl Port {
@@ -101,7 +105,7 @@ impl Port {
         port
     }
 
-    /// Makes this the port of a stack, in place of an earlier one.
+    /// Binds this port to `stack`, in place of the node's earlier stack.
     pub(super) fn serve(self: &Arc<Self>, stack: &ComponentStack) {
         let components = stack.factories.iter().map(|factory| factory.manifest().kind()).collect();
         *self.components.lock().unwrap_or_else(PoisonError::into_inner) = components;
@@ -135,7 +139,7 @@ impl Port {
     pub(crate) async fn sleep(&self, time: Duration) {
         let (ended, end) = flume::bounded(1);
         self.orders.push(Order::Sleep { node: self.node, until: self.now() + time, ended });
-        // Fails when the world is dropped, whose time then stands still.
+        // Receiving fails if the world is dropped. Virtual time no longer passes then, so the sleep just ends.
         let _ = end.into_recv_async().await;
     }
 

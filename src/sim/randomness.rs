@@ -24,7 +24,8 @@ pub(super) enum Source {
 
 /// The generators of a world: three that all sources share, or one for each source.
 pub(super) enum Randomness {
-    /// Users' tests may pin seeds, so no draw may move to another generator or change its order.
+    /// Users' tests may rely on the run of a fixed seed. So never move a random draw to another of these generators,
+    /// and never change the order of the draws.
     Shared { network: Rng, disks: Rng, rest: Rng },
     /// For each variant of [`Source`], the generators that are in use.
     Separate { seed: u64, streams: Box<[Vec<Rng>; 7]> },

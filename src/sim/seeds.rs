@@ -125,8 +125,8 @@ impl Seeds {
         Err(text)
     }
 
-    /// Runs worlds with a planted bug until one fails, as it must: the first
-    /// bad seed and its violation.
+    /// Runs worlds with a planted bug until one fails, to show that the checks catch the bug. Returns the first failing
+    /// seed and its violation.
     ///
     /// # Errors
     /// The bug was not caught within the batch.

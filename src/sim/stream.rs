@@ -34,7 +34,7 @@ pub(super) struct SimStreams {
 }
 
 impl SimStreams {
-    /// An id for a stream that a peer opens: with the lowest bit clear.
+    /// Returns the id for a stream that another node opens. Such ids have the lowest bit clear.
     pub(super) fn incoming_id(&mut self) -> StreamId {
         self.next_incoming += 2;
         StreamId(self.next_incoming)

@@ -19,12 +19,12 @@ struct Task {
 
 struct Sleep {
     node: usize,
-    /// By the node's clock.
+    /// The end of the sleep, on the node's clock.
     until: Time,
     ended: flume::Sender<()>,
 }
 
-/// Tasks, calls and sleeps have numbers, which the world's events name.
+/// The tasks, sleeps and open calls of a world. Each has a number, by which scheduled events refer to it.
 #[derive(Default)]
 pub(super) struct Tasks {
     orders: Arc<Orders>,
@@ -49,7 +49,7 @@ impl Tasks {
         &self.ports[node]
     }
 
-    /// Adds a task, which orders its first poll.
+    /// Adds a task and wakes it, so that the world schedules its first poll.
     pub(super) fn start(&mut self, node: Option<usize>, future: BoxedTask) {
         self.numbered += 1;
         let waker = Waker::from(Arc::new(TaskWaker { task: self.numbered, orders: self.orders.clone() }));
@@ -102,7 +102,7 @@ impl Tasks {
         }
     }
 
-    /// Keeps the caller of a call. `node` is `None` if the call has reached no node.
+    /// Registers an open call, with the sender for its answer. `node` is `None` if the called node was down.
     pub(super) fn open_call(&mut self, token: u64, node: Option<usize>, answer: AnswerSender) {
         self.calls.insert(token, (node, answer));
     }
@@ -128,7 +128,8 @@ impl Tasks {
 impl Drop for Tasks {
     fn drop(&mut self) {
         self.orders.close();
-        // A dropped sender would tell the caller that nothing was done.
+        // Open calls may have taken effect, but a dropped sender would report "not done". So fail them with an unknown
+        // outcome.
         (0..self.ports.len()).for_each(|node| self.end_calls(node));
     }
 }

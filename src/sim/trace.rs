@@ -101,7 +101,7 @@ pub struct FrameEvent {
 /// An extra line for transcripts and diagrams. Checkers and the hash ignore notes.
 #[derive(Clone, Debug)]
 pub(super) struct Note {
-    /// How many records were there before.
+    /// Number of trace records before this note.
     pub(super) after: usize,
     pub(super) at: Time,
     pub(super) incarnation: Incarnation,
@@ -123,7 +123,7 @@ pub enum FrameFate {
 #[derive(Default)]
 pub struct SimTrace {
     records: Vec<SimRecord>,
-    /// Stored separately from the records, because checkers and transcripts do not use them.
+    /// The frame events. Stored separately from the records, because checkers and transcripts do not use them.
     frames: Vec<FrameEvent>,
     /// Messages of components, if the world shows them.
     notes: Vec<Note>,

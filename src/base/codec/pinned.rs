@@ -22,7 +22,7 @@ macro_rules! pinned {
 pub(crate) use pinned;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/bytes");
-/// Some types check their text. They get these texts, one after the other.
+/// Fallback texts for types that validate their strings. If a type rejects the generated text, these are tried in turn.
 const TEXTS: [&str; 3] = [r#"{"_id":"a"}"#, r#"{"$inc":{"n":1}}"#, r#"["a"]"#];
 
 /// The chosen alternative at each place, if it is not the first.
@@ -85,7 +85,7 @@ pub(crate) fn examples<T: Serialize + DeserializeOwned>() -> BTreeMap<String, St
     examples
 }
 
-/// The making of one example.
+/// The state while one example is built.
 struct Walk<'a> {
     choices: &'a Choices,
     /// The places with alternatives, and the names of these.

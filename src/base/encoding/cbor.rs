@@ -30,7 +30,7 @@ pub(super) fn put_head(out: &mut Vec<u8>, major: u8, number: u64) {
         _ => {
             let width = (number.ilog2() / 8 + 1).next_power_of_two();
             out.push(major | (24 + width.ilog2() as u8));
-            // A copy of constant length needs no call.
+            // Append all eight bytes and then truncate, because a copy of constant length needs no call of `memcpy`.
             out.extend_from_slice(&(number << (64 - 8 * width)).to_be_bytes());
             out.truncate(out.len() - 8 + width as usize);
         }
@@ -59,7 +59,8 @@ pub(super) fn mark(out: &mut Vec<u8>, at: usize) {
 
 /// Records that the writer's type reads `value` back unchanged. Only the start of the value is needed.
 ///
-/// A list, a map or a text gets a longer length. A map without a length gets it on its first key, in two forms that no mark uses.
+/// The seal encodes the length of a list, a map or a text in more bytes than needed. A map of indefinite length carries
+/// the seal on its first key, in one of two forms that no mark uses: one for a marked key, one for an unmarked key.
 pub(super) fn seal(value: &mut Vec<u8>) {
     let (at, head, size) = match Head::at(value, 0) {
         Some(head @ Head { major: TEXT | LIST | MAP, number: Some(0..24), .. }) => (0, head, 24),
@@ -172,7 +173,7 @@ impl<'a> Item<'a> {
         self.head.major
     }
 
-    /// Ignores marks, and the order in maps and lists.
+    /// Returns a hash of the item's content. It ignores marks, and the order in maps and lists.
     pub(super) fn hash(self) -> u64 {
         self.hash
     }

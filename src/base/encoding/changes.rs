@@ -42,7 +42,7 @@ fn add_unsteady(kept: Item<'_>, again: Item<'_>, unsteady: &mut BTreeSet<usize>)
         return;
     }
     let is_one_part: bool = match kept.major() {
-        // Some of the bytes of a nonce are equal by chance.
+        // A long list of numbers may be a nonce, some of whose bytes are equal by chance. So it counts as one part.
         LIST => kept.parts().nth(TUPLE_MAX - 1).is_some() && kept.parts().all(|part| part.major() == POSITIVE),
         MAP => kept.entries().zip(again.entries()).any(|(first, second)| first.0.hash() != second.0.hash()),
         major => major != TAG,
@@ -63,7 +63,8 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    /// `field` is the nearest name from the type. It is never the key of a collection, which may be private.
+    /// Notes where `kept` differs from `sent`. `field` is the nearest enclosing field or variant name, for the warning.
+    /// It is never the key of a collection, because keys may be private data.
     fn compare(&mut self, sent: Item<'_>, kept: Item<'_>, field: Option<&str>) {
         match (sent.major(), kept.major()) {
             _ if sent.hash() == kept.hash() || self.unsteady.contains(&kept.range().start) => {}

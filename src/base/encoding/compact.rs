@@ -1,4 +1,5 @@
-//! The compact encoding. The bytes are those of postcard, which would write a `Vec<u8>` byte by byte.
+//! The compact encoding. The bytes equal those of postcard. This module has its own writer, because postcard would
+//! write a `Vec<u8>` byte by byte.
 
 use super::walk::{Group, Leaf, Name, Walker};
 use crate::base::codec::{put_head, why_undecodable};

@@ -1,4 +1,5 @@
-//! The self-describing encoding. The bytes are those of ciborium, whose encoder has no place for [marks](super::marks).
+//! The self-describing encoding (CBOR). The bytes equal those of ciborium. This module has its own writer, because
+//! ciborium's encoder cannot write [marks](super::marks).
 
 use super::cbor::{BYTES, END, FALSE, LIST, MAP, NEGATIVE, NO_LENGTH, NULL, POSITIVE, TAG, TEXT, put_head};
 use super::walk::{Group, Leaf, Name, Part, Variant, Walker, walk};
@@ -10,7 +11,7 @@ const BORROWED_BYTES_MAX: usize = 16 << 20;
 const KEPT_BYTES_MAX: usize = 128 << 10;
 
 thread_local! {
-    /// The decoder's buffer. The page faults of a fresh one cost more than decoding a long text.
+    /// The decoder's buffer. It is reused, because the page faults of a fresh one cost more than decoding a long text.
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 

@@ -210,8 +210,9 @@ impl<const IS_STORED: bool> Walker for HashWalker<IS_STORED> {
     }
 }
 
-/// The order of each `Vec` in a value: a hash of its elements in any order, and one of their sequence. Among many
-/// equal lists, each order always occurs, so only its count shows that the orders change.
+/// Counts the orders of the `Vec`s in a value. The key has two hashes of a list's elements: one that ignores their
+/// order, and one that does not. If a value has many lists with equal elements, every order occurs in every decoding,
+/// so only the counts show that the orders change.
 pub(super) type Orders = BTreeMap<(u64, u64), usize>;
 
 /// Returns the hash by [`Compare::TypesInAnyOrder`], and the orders that it ignores. With `in_texts`, texts and byte
@@ -229,8 +230,9 @@ struct OrderHasher {
     orders: Orders,
     in_texts: bool,
     last_variant: Name,
-    /// The number of open groups within a stand-in that `Serialize` has built. Its lists may come from a hash map with
-    /// a fixed hasher, whose order depends on its history and is the same in each trial.
+    /// The number of open groups within a *stand-in*: a temporary value that `Serialize` has built in place of the real
+    /// one. Its lists may come from a hash map with a fixed hasher, whose order depends on its history and is the same
+    /// in each trial. So the order of these lists is not recorded.
     stand_in_depth: usize,
 }
 
@@ -254,9 +256,9 @@ impl Walker for OrderHasher {
             self.last_variant = variant.name;
         }
         let is_stand_in = match group {
-            // As with `#[serde(into)]`.
+            // The serialised name is not that of the Rust type, as with `#[serde(into)]`.
             Group::Struct(name, _) | Group::Newtype(name) => name != self.last_variant && !owner.contains(name),
-            // A value that can be decoded owns its elements.
+            // A decodable value owns its elements, so a list of references was built for serialising.
             Group::List(..) => owner.trim_start_matches('&').contains('&'),
             _ => false,
         };

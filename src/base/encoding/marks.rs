@@ -79,7 +79,8 @@ fn cases_of_snapshot<T: Serialize + DeserializeOwned>(value: &T) -> Result<Cases
     Ok(own.flatten().unwrap_or(cases))
 }
 
-/// Returns corrected cases for this value alone, if it needs an empty field that was the default in an earlier value.
+/// The cache may call an empty field a default although this value does not decode correctly without it. Then returns a
+/// copy of `cases`, for this value alone, in which such fields are no defaults. Otherwise returns `None`.
 fn corrected<T>(value: &T, hash: ValueHash, bytes: usize, cases: &Cases, met: &BTreeSet<u64>) -> Option<Cases>
 where
     T: Serialize + DeserializeOwned,
@@ -405,7 +406,7 @@ fn needed_defaults(defaults: &[u64], pattern: u64, bytes: usize, arrives_without
     }
     let others = Vec::from_iter(defaults.iter().copied().filter(|case| !needed.contains(case)));
     bisect(&others, &mut Vec::new(), &mut needed, arrives_without);
-    // A value that changes even with all its fields proves nothing about them.
+    // If the value does not decode correctly even with all its fields, the failed trials say nothing about any field.
     if needed.is_empty() || arrives_without(&[]) { needed } else { Vec::new() }
 }
 

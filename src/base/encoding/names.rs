@@ -12,7 +12,7 @@ pub(super) struct Names {
     of_type: BTreeSet<u64>,
     /// The names of variants alone.
     variants: BTreeSet<u64>,
-    /// For each struct, the sum of its written fields.
+    /// For each struct, the sum of the hashes of its written field names.
     structs: BTreeSet<u64>,
     has_empty_map: bool,
     /// The fields that `skip_serializing_if` has left out.
@@ -21,7 +21,8 @@ pub(super) struct Names {
     keys: BTreeSet<u64>,
     /// The variants that are keys of collections.
     variant_keys: BTreeSet<u64>,
-    /// How much rarer a name or a key has become, by the hash of its item.
+    /// For each name or key, by the hash of its item: its occurrences in the stored value, minus those in the value
+    /// after decoding and encoding it again.
     losses: BTreeMap<u64, i64>,
     /// Whether some list may have another order after each reading.
     has_sets: bool,
@@ -37,7 +38,8 @@ impl Names {
         }
     }
 
-    /// One part of the type may know a name that another part drops. So only a name without losses is surely known.
+    /// Returns whether the name or key with this hash occurs at least as often as in the stored value. One occurrence
+    /// is not enough, because one part of the type may know a name that another part drops.
     pub(super) fn is_kept(&self, hash: u64) -> bool {
         self.losses.get(&hash).is_some_and(|loss| *loss <= 0)
     }
@@ -85,7 +87,7 @@ impl Names {
 }
 
 impl Walker for Names {
-    /// In a struct, the sum of its fields so far.
+    /// In a struct, the sum of the hashes of its field names so far.
     type Open = Option<u64>;
 
     fn leaf(&mut self, leaf: Leaf<'_>) {

@@ -1,4 +1,5 @@
-//! Finds the element that a type has made of each stored one. A hash set has another order each time it is read.
+//! Pairs each element of a stored list (`sent`) with the element that it has become after decoding and encoding again
+//! (`kept`). Positions are not enough, because a hash set has another order each time it is read.
 //!
 //! A *trait* of an element is a number or text in it, with the names that lead there. A trait that only one of the two
 //! lists has, such as that of a new field, says nothing.
@@ -37,7 +38,7 @@ fn by_traits(sent: &[Item<'_>], kept: &[Item<'_>], names: &Names) -> Pairs {
 
     let mut pairs = Pairs { partners: vec![None; sent.len()], is_taken: vec![false; kept.len()] };
     let alike = keys(&shared);
-    // In a tuple, equal elements have different types.
+    // Pair elements at the same index first: the list may be a tuple, whose equal elements can have different types.
     for (at, _) in alike[0].iter().zip(&alike[1]).enumerate().filter(|(_, (a, b))| a.is_some() && a == b) {
         (pairs.partners[at], pairs.is_taken[at]) = (Some(at), true);
     }
@@ -61,7 +62,7 @@ impl Traits {
         Traits { each, sorted }
     }
 
-    /// Counts up to two.
+    /// Returns how often the trait `wanted` occurs in the list, but at most 2.
     fn count(&self, wanted: u64) -> usize {
         let first = self.sorted.partition_point(|it| *it < wanted);
         self.sorted[first..].iter().take(2).filter(|it| **it == wanted).count()

@@ -120,7 +120,8 @@ fn is_only_shuffled(value: &dyn AnyValue, copy: &dyn AnyValue, again: Decode<'_>
         && (0..ORDER_TRIALS).map_while(|_| with_orders(&*again()?)).any(|(_, other)| {
             let unsteady = lists_with_other_orders(&other, &arrived).chain(lists_with_other_orders(&arrived, &other));
             unsteady.for_each(|list| _ = reordered.remove(&list));
-            // Texts such as "12" and "21" may have changed places.
+            // Texts such as "12" and "21" have the same bytes, and may have swapped places. So with `in_texts`, some
+            // decoding must really show another order.
             reordered.is_empty() && (!in_texts || other != arrived)
         })
 }

@@ -15,7 +15,8 @@ use std::io::{self, Read};
 use std::marker::PhantomData;
 
 thread_local! {
-    /// The number of bytes that the decoder has read. It hides its reader, and `Deserialize` takes no argument.
+    /// The number of bytes that the decoder has read. This is a thread-local, because the decoder hides its reader, and
+    /// `Deserialize` takes no context argument.
     static POSITION: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -59,7 +60,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Skipped<T> {
     }
 }
 
-/// Stands in for each of serde's roles, and passes itself on to the next role.
+/// Wraps one of serde's deserializers, visitors, seeds or accessors, and wraps each one that it passes on. So it sees
+/// the skipped values at every depth.
 struct Watch<'p, X>(X, Notes<'p>);
 
 #[derive(Copy, Clone)]

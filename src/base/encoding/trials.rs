@@ -8,7 +8,8 @@ use super::round_trip::{Probe, SteadyProbe, probe, steady_probe};
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
 
-/// A text that names no field and no variant, and that text in three lists.
+/// `NO_NAME` is a CBOR text that names no field and no variant. `NONSENSE` is that text in three nested lists, and
+/// `OTHER_NAME` is a second such text.
 pub(super) const NO_NAME: &[u8] = b"\x63\0?\0";
 pub(super) const NONSENSE: &[u8] = b"\x81\x81\x81\x63\0?\0";
 pub(super) const OTHER_NAME: &[u8] = b"\x64\0?!\0";
@@ -16,12 +17,12 @@ pub(super) const OTHER_NAME: &[u8] = b"\x64\0?!\0";
 const ODD_NAMES: [&[u8]; 2] = [b"\x41\xff", b"\xa1\x41\xff"];
 /// A text as bytes, and behind a CBOR tag. A `String` takes the first from serde's buffer, and the second without it.
 const ODD_TEXTS: [&[u8]; 2] = [b"\x41?", b"\xc6\x61?"];
-/// Each trial decodes the whole value. A type needs about two for each field that it has renamed.
+/// Maximum number of trials, because each decodes the whole value. A type needs about two for each renamed field.
 pub(super) const TRIALS_MAX: usize = 1024;
 /// *Spare* trials only refine a result. They may decode [`SPARE_BYTES`] in all, but their number stays within this range.
 const SPARE_TRIALS: (usize, usize) = (32, 256);
 const SPARE_BYTES: usize = 64 << 20;
-/// The elements of a list from this index on share a place. The earlier ones may be those of a tuple.
+/// CBOR writes tuples as lists. So each index below this one has its own path, and all further elements share one.
 pub(super) const TUPLE_MAX: usize = 8;
 
 /// Stands for a place in the type, so that one trial decides for all elements of a collection. It has only the last
@@ -118,7 +119,7 @@ impl<'a> Trials<'a> {
         self.readers.len() < self.spare()
     }
 
-    /// Returns whether a quarter of all trials is used.
+    /// Returns whether at least a quarter of the `TRIALS_MAX` trials is used up.
     pub(super) fn is_scarce(&self) -> bool {
         self.outcomes.len() >= TRIALS_MAX / 4
     }
@@ -133,8 +134,9 @@ impl<'a> Trials<'a> {
         self.run(path, Edit::OneMore, |bytes| with_entries(bytes, map.range().start, at..at, &entry, 1))
     }
 
-    /// Adds an entry to `map`, and returns the name of the field that then comes twice. Serde names a field, not its
-    /// alias. `None` proves nothing.
+    /// Returns the name of the field that reads `key`, which may be an alias. The trial adds the entry to `map`, and
+    /// takes the name from serde's "duplicate field" error, which names the field and not its alias. `None` proves
+    /// nothing.
     pub(super) fn reader_of(&mut self, path: Path, map: Item<'_>, [key, value]: [Item<'_>; 2]) -> Option<String> {
         if self.can_find_readers() {
             self.readers.entry((path, key.hash())).or_insert_with(|| {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A value with more pairs has no layout.
+/// Maximum number of pairs in a layout. A value with more pairs has an unknown layout.
 const PAIRS_MAX: usize = 4096;
 /// The form of a part without fields.
 const PLAIN: u64 = 0;

@@ -159,7 +159,7 @@ impl Order {
         if owner.starts_with("alloc::vec::Vec<") || owner.starts_with("alloc::collections::vec_deque::") {
             return Order::Fixed;
         }
-        // The optimiser decides these comparisons, but not the search.
+        // Check the common types first: the optimiser evaluates these comparisons at compile time, but not `search`.
         if collection.starts_with("&alloc::vec::Vec<") || collection.starts_with("&[") {
             Order::Unknown
         } else if collection.starts_with("&std::collections::hash::")
@@ -324,7 +324,7 @@ impl<'w, W: Walker> Serializer for Walk<'w, W> {
         let (order, mut items) = (Order::of(type_name::<I>(), self.owner), items.into_iter());
         let length = Some(items.size_hint().0).filter(|least| Some(*least) == items.size_hint().1);
         if type_name::<I::Item>() == "&u8" && order != Order::Arbitrary && length.is_some() {
-            // The optimiser makes one copy of this loop.
+            // The optimiser turns this loop into a single memory copy.
             let bytes: Vec<u8> = items.map(|item| walk(&item, Byte(0)).map_or(0, |byte| byte.0)).collect();
             self.walker.leaf(Leaf::ByteList(&bytes));
             return Ok(());

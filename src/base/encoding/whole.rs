@@ -135,7 +135,8 @@ impl PairedSearch<'_> {
         let mut pairs = None;
         if let Some(kept) = kept.filter(|_| sent.major() == LIST && new.len() < old.len()) {
             let one_more = self.one_more_element(sent, path)?;
-            // If the type does not read the list, its field is the better cause.
+            // If the type does not read the list at all, do not fail here: an error that names the list's field is
+            // clearer.
             if self.is_sealed
                 && matches!(one_more, Outcome::Same | Outcome::SameWhereSteady)
                 && self.reads(sent, path)?
@@ -194,7 +195,8 @@ impl PairedSearch<'_> {
         let partners: Vec<_> = sent.iter().map(|(key, _)| unclaimed.remove(&key.hash()).map(|it| it.1)).collect();
         let has_variant_keys = kept.iter().flatten().any(|(key, _)| self.names.has_variant_key(*key));
         let may_prune = kept.is_some() && unclaimed.is_empty() && !has_variant_keys;
-        // An unknown key that has taken the place of a known one is the better cause, and may come later.
+        // Report a replaced value only after the loop. A later entry may be an unknown key that has taken the place of
+        // a known one, and that error is clearer.
         let mut replaced = Ok(());
         for ((key, value), mut partner) in sent.into_iter().zip(partners) {
             let mut is_name = self.names.has(key);
@@ -445,7 +447,8 @@ struct Pruned<'a> {
 }
 
 impl Pruned<'_> {
-    /// Returns whether the fields of `map` get no trials. An unknown field of the part itself may be what keeps it alive.
+    /// Returns whether the fields of `map` get no trials, because it is pruned. The pruned part itself is exempt only
+    /// if the decoder would show its unknown fields: such a field may be what keeps the part from being pruned.
     fn exempts(&mut self, map: Item<'_>) -> bool {
         if !self.starts.contains(&map.range().start) {
             return self.is_inside;

@@ -314,7 +314,8 @@ pub(crate) fn kind_of(text: &str) -> Option<ErrorKind> {
 
 /// Undoes [`refused_by`], also after several hops.
 fn original_refusal(mut text: &str) -> &str {
-    // A head with a quotation mark belongs to an actor's error, and quotes a key.
+    // Stop at a head with a quotation mark: it belongs to an actor's error and quotes a key, which may contain "
+    // refused ".
     while let Some((head, why)) = text.split_once(": ")
         && head.contains(REFUSED)
         && !head.contains('"')

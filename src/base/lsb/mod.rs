@@ -95,7 +95,7 @@ pub fn embed(carriers: &mut [u8], payload: &[u8], bits: Bits) {
 /// Fills `out` with the payload from the first carriers.
 ///
 /// # Panics
-/// If `out` is greater than [`capacity`].
+/// If `out` is longer than [`capacity`].
 pub fn extract(carriers: &[u8], out: &mut [u8], bits: Bits) {
     assert!(out.len() <= capacity(carriers.len(), bits), "the output exceeds the capacity");
     match bits {

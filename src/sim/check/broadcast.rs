@@ -142,7 +142,7 @@ pub fn fifo_order(history: &DeliveryHistory) -> Result<(), Violation> {
 /// For each origin, the number of its broadcasts in the causal past.
 type CausalPast = BTreeMap<Incarnation, u64>;
 
-/// The answers of [`DeliveryHistory::begins`] so far. Each needs a pass over all broadcasts.
+/// Caches the results of [`DeliveryHistory::begins`], because each needs a pass over all broadcasts.
 type Begins = BTreeMap<(Incarnation, Incarnation), Option<u64>>;
 
 /// Causal order: an incarnation delivers a message only after all of its causal predecessors.
@@ -166,7 +166,8 @@ pub fn causal_order(history: &DeliveryHistory) -> Result<(), Violation> {
     let mut seen: BTreeMap<Incarnation, BTreeSet<usize>> = BTreeMap::new();
     let held: BTreeSet<usize> = history.deliveries.iter().filter_map(|delivery| delivery.broadcast).collect();
     let mut begins = Begins::new();
-    // For each receiver and origin. A cause that has passed once passes again, because `seen` only grows.
+    // For each receiver and origin: the number up to which the causes are checked. `seen` only grows, so a cause that
+    // has passed the check needs no second one.
     let mut passed: BTreeMap<(Incarnation, Incarnation), u64> = BTreeMap::new();
     for delivery in &history.deliveries {
         while let Some(broadcast) = history.broadcasts.get(past.len()).filter(|it| it.at < delivery.at) {

@@ -1,8 +1,8 @@
 //! Failure detectors: completeness and eventual accuracy.
 //!
-//! Checked at the end of the trace, between incarnations that are up and not paused. An incarnation with frozen
-//! components counts as crashed. A node's opinion of a peer is the last opinion that it published. A node has opinions
-//! only of peers that have connected to it.
+//! Checked at the end of the trace, between incarnations that are up. A paused incarnation counts as up, so resume it
+//! before the check. An incarnation with frozen components counts as crashed. A node's opinion of a peer is the last
+//! opinion that it published. A node has opinions only of peers that have connected to it.
 
 use super::Violation;
 use crate::base::event::AnyEvent;

@@ -128,7 +128,8 @@ impl DeliveryHistory {
         history
     }
 
-    /// Takes incarnations that the trace lacks. Their successors count as late.
+    /// Declares incarnations whose recording the trace lacks. A later incarnation of the same node then counts as late,
+    /// although it is the node's first one in the trace.
     pub(crate) fn following(mut self, unrecorded: &BTreeSet<Incarnation>) -> Self {
         let follows =
             |later: &Incarnation| unrecorded.iter().any(|it| it.node == later.node && it.number < later.number);

@@ -23,9 +23,9 @@ pub trait Object {
     fn begin() -> Self::State;
     /// Returns the state after `call`, or `None` if the call's answer is impossible in `state`.
     fn step(state: &Self::State, call: &Self::Call) -> Option<Self::State>;
-    /// Returns whether `call` leaves each state unchanged in which it is possible. Default: no call does.
+    /// Returns whether `call` is read-only: it changes no state in which its answer is possible. Default: false.
     ///
-    /// The search then needs `n` states for `n` concurrent reads, instead of `2^n`.
+    /// If reads are declared, the search visits `n` states for `n` concurrent reads, instead of `2^n`.
     fn is_read(call: &Self::Call) -> bool {
         let _ = call;
         false
@@ -76,8 +76,8 @@ pub fn linearizable<O: Object>(calls: &[TimedCall<O::Call>], states_max: usize) 
             calls.iter().enumerate().take_while(|(_, call)| first_answer.is_none_or(|first| call.asked <= first));
         let possible = begun.filter(|(at, _)| !done[*at]).filter_map(|(at, it)| Some((at, O::step(&state, &it.call)?)));
         let mut steps: Vec<(usize, O::State)> = possible.collect();
-        // A read that is possible now can move to this place from any valid order: no pending call must precede it, and
-        // no call sees a difference. So the other steps need no search.
+        // If a read is possible now, any valid order stays valid with that read moved here: no pending call must
+        // precede it, and it changes no state. So the search takes the read, and skips the other candidates.
         if let Some(read) = steps.iter().position(|(at, _)| O::is_read(&calls[*at].call)) {
             steps = vec![steps.swap_remove(read)];
         }

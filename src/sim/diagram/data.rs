@@ -35,7 +35,7 @@ pub(super) struct Data {
     pub(super) lanes: Vec<LaneData>,
     #[serde(rename = "lives")]
     pub(super) incarnations: Vec<IncarnationData>,
-    /// Lane, from, until.
+    /// The pauses: lane, start time, end time. In the diagram, a *lane* is the row of one node, not the lane of a link.
     pub(super) pauses: Vec<(usize, u64, u64)>,
     /// Blocked connections: source lane, target lane, start time, end time.
     pub(super) parts: Vec<(usize, usize, u64, u64)>,
@@ -195,7 +195,8 @@ struct Drawing<'a> {
     incarnations: BTreeMap<Incarnation, LifelineIndex>,
     kinds: BTreeMap<Kind, &'a str>,
     now: BTreeMap<LifelineIndex, Times>,
-    /// Messages by the record index of their broadcast. If the trace lacks the broadcast, `known` finds them by id.
+    /// Message indexes by the record index of their broadcast. If the trace lacks the broadcast, `known` finds them by
+    /// id.
     sent: BTreeMap<usize, usize>,
     known: BTreeMap<MessageId, usize>,
     frames: BTreeMap<usize, usize>,

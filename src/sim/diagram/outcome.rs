@@ -118,7 +118,8 @@ impl<'a> Judge<'a> {
         (Fate::Arrived, String::new())
     }
 
-    /// Judges that `lane` has no delivery of `message`. Returns [`Fate::Arrived`] if the node is excused.
+    /// Classifies the missing delivery of `message` on the node `lane`. Returns [`Fate::Arrived`] if the node did not
+    /// have to deliver it, because it went down or joined later.
     fn absence(&self, message: &MessageArrow, lane: usize) -> Fate {
         if self.doubtful.contains(&lane) {
             return Fate::Unknown;

@@ -87,7 +87,7 @@ impl Story<'_> {
     fn troubles(&mut self, troubles: &[Trouble]) {
         let data = self.data;
         for (index, trouble) in troubles.iter().enumerate().filter(|(_, trouble)| trouble.kind != TroubleKind::Down) {
-            // Names keep their small letters at the start of a line.
+            // Capitalise only "nobody". The other texts begin with a node's name, which keeps its case.
             let text = trouble.text.strip_prefix("nobody ").map(|rest| format!("Nobody {rest}"));
             self.add(trouble.from, State::Look, text.unwrap_or_else(|| trouble.text.clone()), None);
             let (goes_on, text) = if trouble.kind == TroubleKind::Pause {
@@ -155,7 +155,7 @@ impl Story<'_> {
         }
     }
 
-    /// Tells the first lost message and the slowest late message.
+    /// Adds steps for the first lost message and for the slowest late message.
     fn messages(&mut self, outcomes: &[Outcome]) {
         let data = self.data;
         let all = || {

@@ -21,7 +21,7 @@ pub(super) struct Trouble {
     pub(super) from: u64,
     pub(super) until: u64,
     pub(super) lanes: Vec<usize>,
-    /// Stands below the names of the lanes: `not heard`.
+    /// The label that the page shows below the names of the lanes: `not heard`.
     word: &'static str,
     /// A clause in the present tense: `nobody hears gamma`.
     pub(super) text: String,
@@ -115,7 +115,8 @@ fn sides(blocked: &Blocked) -> Vec<Vec<usize>> {
     if sides.iter().map(Vec::len).sum::<usize>() == lanes.len() { sides } else { Vec::new() }
 }
 
-/// Returns the middle of the span in which most is wrong at once. The journey of `message` counts as one trouble.
+/// Returns the middle of the span in which the most troubles overlap. The time from the broadcast of `message` to its
+/// last delivery counts as one more trouble.
 pub(super) fn worst_moment(troubles: &[Trouble], message: Option<&MessageArrow>) -> Option<u64> {
     troubles.first()?;
     let journey = message.and_then(|message| Some(message.at?..message.at? + message.took()?));

@@ -80,7 +80,7 @@ fn calm_run(data: &Data) -> String {
     format!("{} ran for {}, and {suspicions}.", nodes(data.lanes.len()), span(data.end))
 }
 
-/// Tells the two most serious troubles.
+/// Returns the summaries of the two most serious troubles, and a hint if there are more.
 fn worst_troubles(troubles: &[Trouble]) -> Vec<String> {
     let mut sorted: Vec<&Trouble> = troubles.iter().collect();
     sorted.sort_by_key(|trouble| (trouble.kind, Reverse(trouble.until.saturating_sub(trouble.from))));

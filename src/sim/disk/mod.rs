@@ -64,7 +64,8 @@ pub(super) struct SimDisk {
     /// The bytes of files whose reads fail, also after a crash.
     unreadable: BTreeMap<Inode, (std::ops::Range<u64>, Errno)>,
     successes: Successes,
-    /// The file with the component's confirmations. No sync follows their writes.
+    /// The file to which the component writes its confirmations (see `DiskOp::as_confirmation`). These writes are never
+    /// synced, so `has_unsynced_writes` ignores the file.
     confirmations: Option<Inode>,
 }
 

@@ -125,7 +125,7 @@ impl Storage {
         self.disks.get_mut(&component).is_some_and(|disk| disk.flip(name, bit))
     }
 
-    /// Damages a random file. Returns its name and that of the fault.
+    /// Damages a random file. Returns the names of the file and of the fault.
     pub(in crate::sim) fn damage(&mut self, rng: &mut Rng) -> Option<(String, &'static str)> {
         self.disks.values_mut().for_each(SimDisk::write_back);
         let files = self.disks.iter().flat_map(|(component, disk)| disk.targets().map(|name| (*component, name)));
@@ -204,7 +204,8 @@ impl SimDisk {
     fn damage(&mut self, name: &str, older: Option<&SimDisk>, rng: &mut Rng) -> Option<&'static str> {
         let inode = self.names.find(name).ok()?;
         let content = self.files[&inode].read(0, self.files[&inode].len());
-        // A preallocated file ends in zeros that nobody needs.
+        // A preallocated file ends in unused zeros, where damage would have no effect. So choose a position before
+        // them.
         let at = rng.usize(..=content.iter().rposition(|byte| *byte != 0)?);
         let (older, file) = (older.and_then(|disk| disk.files.get(&disk.names.find(name).ok()?)), self.file(inode));
         let fault = match (rng.u32(..6), older) {

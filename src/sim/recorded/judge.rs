@@ -59,7 +59,7 @@ pub fn judge(kept: &Trace) -> Judgement {
         return judgement;
     }
     let expected: usize = kept.records.iter().filter_map(|record| expected_voters(&record.what)).max().unwrap_or(0);
-    // A node that got a vote later was recorded without one.
+    // Count all nodes, not only voters: a node that became a voter later was recorded as having no vote.
     let nodes: usize = BTreeSet::from_iter(kept.records.iter().map(|record| record.incarnation.node)).len();
     if nodes < expected {
         judgement.partial.push(format!("the trace has {nodes} of {expected} voters: the others are not judged"));
@@ -151,7 +151,7 @@ fn check_delivery(delivery: Delivery, replayed: &Replayed, whole: bool, judgemen
             .partial
             .push(format!("{of}: no node is up at the end: agreement and validity are not judged"));
     }
-    // Several runs in one folder look like this, too.
+    // No incarnation is correct if all voters have restarted, or if the traces of several runs were merged.
     if history.correct.is_empty() {
         judgement.partial.push(format!(
             "{of}: no voter is up from the start to the end: messages from before the last starts are not judged"

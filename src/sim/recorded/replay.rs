@@ -24,7 +24,7 @@ pub struct Replayed {
     pub voters: BTreeSet<NodeId>,
     /// Incarnations whose recording ends abruptly.
     pub cut: BTreeSet<Incarnation>,
-    /// Number of broadcasts of these incarnations that are known only from deliveries. Each was inserted before its
+    /// Number of broadcasts of the `cut` incarnations that are known only from deliveries. Each was inserted before its
     /// first delivery.
     pub supplied: u64,
     /// Records that the recorder dropped.

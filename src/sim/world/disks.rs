@@ -144,7 +144,7 @@ impl World {
         }
     }
 
-    /// Uses a component's directory behind its back.
+    /// Performs `op` in a component's directory at once, without telling the component.
     ///
     /// # Errors
     /// The operation has failed.

@@ -1,7 +1,7 @@
 //! Injects faults, either on request of the test or at random in a chaos phase.
 //!
 //! A world may also have one *faulty machine* ([`World::set_faulty_machine`]), whose faults go beyond a [`FaultPlan`].
-//! Only the other machines can make up for them.
+//! It loses synced data and has a wrong wall clock, so a protocol can recover only with the help of the other machines.
 
 use super::{NodeIndex, World};
 use crate::base::id::Kind;
@@ -22,7 +22,7 @@ const DOWN_MIN: Duration = Duration::from_millis(10);
 const HEALED_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Time after which a restarted node counts as ready, if the test has set no ready check.
 const READY_AFTER: Duration = Duration::from_secs(5);
-/// Mean time until the damage, and between two changes of the wall clock.
+/// For the faulty machine: the mean time until its file is damaged, and between two changes of its wall clock.
 const FAULT_AFTER: Duration = Duration::from_secs(3);
 
 impl World {
@@ -61,7 +61,7 @@ impl World {
 
     /// Plans the restart of a node that has crashed.
     pub(super) fn plan_restart(&mut self, node: NodeIndex, restart: Restart) {
-        // The crash of a paused node comes late, perhaps after the planned restart.
+        // A paused node crashes only when it resumes, so the planned time of its restart may already have passed.
         let at = restart.at.max(self.now + DOWN_MIN);
         let run = self.nodes[node.0].run;
         self.queue.plan(at, SimEvent::Start { node: node.0 as u16, run, at_least: 0, kept: restart.kept });

@@ -112,7 +112,8 @@ impl World {
         }
         let deadline = self.nodes[node].clock(self.now) + timeout;
         self.place_typed(node, ReplyTo { component: ReplyTo::USER, token }, call, deadline);
-        // A paused node holds its own deadlines back, but the caller may live outside of it.
+        // A paused node does not handle its deadline events, but the caller may run outside of that node. So the world
+        // also times the call out itself.
         self.queue.plan(self.now + timeout + SLACK, SimEvent::Task(TaskEvent::Timeout(token.0, timeout)));
     }
 
@@ -154,7 +155,8 @@ impl World {
     pub(super) fn end_process(&mut self, node: usize) {
         self.nodes[node].dead = true;
         self.tasks.kill(node);
-        // What the destructors of the tasks have ordered must not reach the next incarnation.
+        // The destructors of the dropped tasks may have queued orders. Execute them while the node is down, so that
+        // they do not reach the next incarnation.
         self.take_orders();
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Maximum number of bytes that a writer takes from a link at once.
 const WRITE_BYTES: usize = 1 << 18;
-/// The same on a thin link, where urgent frames must be able to overtake the others.
+/// The same limit on a link with limited bandwidth. It is lower, so that urgent frames can overtake the others.
 const THIN_WRITE_BYTES: usize = 1 << 14;
 
 /// Returns the frame's id for the trace, or `None` for probes and frames without a block.

@@ -80,7 +80,7 @@ pub struct World {
     by_id: BTreeMap<NodeId, usize>,
     network: SimNetwork,
     faults: FaultPlan,
-    /// The node of the faulty machine, until its file is damaged.
+    /// The node of the faulty machine while its file damage is still to come; `None` afterwards.
     awaits_damage: Option<NodeIndex>,
     faulty_machine: Option<NodeIndex>,
     /// Increases whenever a chaos phase starts or ends. Random faults are injected while this is odd.
@@ -242,8 +242,7 @@ impl World {
         self.network.planted.link = Some(mutant);
     }
 
-    /// Plants a bug into the driver: that a link acknowledges is taken for a
-    /// sign that its node's components live.
+    /// Plants a bug into the driver: a link's acknowledgements count as proof that the peer's components are alive.
     #[cfg(feature = "lab")]
     pub fn set_ack_mutant(&mut self) {
         self.network.planted.acks_heard = true;
@@ -311,7 +310,7 @@ impl World {
         self.nodes.iter().filter(|node| node.voter).map(|node| node.id).collect()
     }
 
-    /// Returns the ids of all nodes without a vote: observers and joining nodes.
+    /// Returns the ids of all nodes without a vote: observers, joining nodes and clients.
     pub fn observers(&self) -> std::collections::BTreeSet<NodeId> {
         self.nodes.iter().filter(|node| !node.voter).map(|node| node.id).collect()
     }
@@ -344,8 +343,8 @@ impl World {
     /// | nodes | `crashes`, `crashes between effects`, `restarts`, `pauses`, `clock jumps`, `component faults` |
     /// | disks | `disk errors`, `disk full`, `bits flipped` |
     ///
-    /// Published events are counted under their names. A key is missing while its count is 0. Print the counts to see
-    /// further keys.
+    /// Published events are counted under their names. A key is missing while its count is 0, except for `events` and
+    /// `retransmissions`. Print the counts to see further keys.
     pub fn counts(&self) -> EventCounts {
         let mut counts = self.counts.clone();
         counts.insert("events", self.queue.planned());
@@ -466,7 +465,7 @@ impl World {
         CallTicket { node, token, call: PhantomData }
     }
 
-    /// Returns the outcome of a call if it is known. Returns it once.
+    /// Takes the outcome of a call. Returns `None` if the outcome is not known yet, or was already taken.
     pub fn outcome<Q: Call>(&mut self, pending: &CallTicket<Q>) -> Option<Result<Q::Reply, Q::Error>> {
         self.nodes[pending.node.0].answers.remove(&pending.token.0).map(outcome)
     }

@@ -184,7 +184,7 @@ impl World {
         }
     }
 
-    /// Delays the stream's end `to` by the time that a chunk needs on a thin link.
+    /// Delays the next input of the stream's end `to` by the time that a chunk needs on a link with limited bandwidth.
     fn take_bandwidth(&mut self, from: usize, to: (usize, Kind, StreamId), input: &StreamInput) {
         let StreamInput::Chunk(bytes) = input else { return };
         let left_at = self.network.bandwidth_mut(from, to.0).send_chunk(bytes.len(), self.now);
@@ -211,7 +211,8 @@ impl World {
         let ends = nodes[at].streams.ends.iter().filter(|(_, end)| cut(end));
         let ends: Vec<(Kind, StreamId)> = ends.map(|(key, _)| *key).collect();
         for (kind, id) in ends {
-            // The other side does not notice a cut if its next session opens first. It would wait for ever.
+            // The other side misses the end of a session if its next session opens first, and its stream would then
+            // wait for ever. So schedule a reset for that side too.
             if let Some(SimStreamEnd { far: StreamPeer::Peer { node, run, id }, .. }) =
                 self.nodes[at].streams.ends.remove(&(kind, id))
             {
