@@ -6,7 +6,7 @@
 //!
 //! The cookie is `HttpOnly` and `SameSite=Strict`, and `Secure` after a login with `https://`. The headers `Origin` and
 //! `Sec-Fetch-Site` show that another site has caused a request. The host name is checked only for a request that has
-//! neither TLS nor the token, and an IP address always passes.
+//! neither TLS nor the token nor an access key, and an IP address always passes.
 
 use crate::base::access_key::AccessKey;
 use crate::base::address;
@@ -64,7 +64,7 @@ impl Gate {
         // DNS rebinding needs a name that the attacker controls, so numeric addresses are safe. The attacker has
         // neither the token nor a certificate of this server for that name.
         let name = auth::host_name(headers);
-        // A request with an access key is judged by that key alone.
+        // The key is not verified yet. That is safe, because `Site::admit` then checks the key and ignores any cookie.
         let has_bearer = self.has_token(headers) || self.key_in(headers).is_some();
         let is_listed = self.hosts.iter().any(|host| host.eq_ignore_ascii_case(name));
         if !(is_listed || name == "localhost" || name.parse::<IpAddr>().is_ok() || is_tls || has_bearer) {
@@ -78,7 +78,7 @@ impl Gate {
             Some(_) if auth::is_from_same_origin(headers) => true,
             Some(origin) if self.public_url.as_ref().is_some_and(|url| url.as_str() == origin) => true,
             Some(origin) => origin.split_once("://").is_some_and(|(_, host)| host == auth::host(headers)),
-            // Browsers name the origin of each POST.
+            // Browsers send `Origin` with each POST, so a POST with a cookie but without `Origin` is refused.
             None => !is_post || !headers.contains_key(header::COOKIE),
         };
         if !origin_fits || auth::is_from_other_site(headers) {

@@ -1,4 +1,5 @@
-//! Answers the requests for one page. Each response has `default-src 'self'` and `Cache-Control: no-store`.
+//! Answers the requests for one page. Each response, except to a health probe, has `default-src 'self'` and
+//! `Cache-Control: no-store`.
 
 use super::cluster::states;
 use super::form::Fields;
@@ -38,7 +39,7 @@ const BUSY: &str = "Too many requests are being answered. Nothing was done. Try 
 const METRICS: &str = "/metrics";
 const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Headers of every response.
+/// Headers of every response, except to a health probe.
 const HEADERS: [(&str, &str); 5] = [
     (
         "content-security-policy",
@@ -170,7 +171,8 @@ impl Site {
     async fn admit(&self, headers: &HeaderMap, path: &str) -> Result<Option<AccessKey>, AccessError> {
         let keys = self.keys.as_ref().ok_or(AccessError::NoToken);
         match self.gate.key_in(headers) {
-            // Alerts are needed most while the majority is lost.
+            // Alerts are needed most while there is no majority. So for `/metrics`, this node's own copy of the keys
+            // then decides.
             Some(text) if path == METRICS => keys?.check_leniently(text).await.map(Some),
             Some(text) => keys?.check(text).await.map(Some),
             None if self.gate.has_token(headers) || self.gate.has_cookie(headers, now()) => Ok(None),
@@ -193,7 +195,8 @@ impl Site {
         }
     }
 
-    /// Needs the token or the key itself. Otherwise a stolen cookie could renew itself for ever.
+    /// Responds with a new login address. The request must carry the token or an access key: if a cookie were enough, a
+    /// stolen one could renew itself for ever.
     fn new_login(&self, headers: &HeaderMap, is_https: bool, key: Option<AccessKey>) -> Response {
         if !self.gate.has_token(headers) && self.gate.key_in(headers).is_none() {
             return self.refuse(headers, is_https);

@@ -19,7 +19,8 @@ const BEARER: &[u8] = b"Bearer ";
 /// The header in which a browser says which site a request comes from.
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
-/// A bearer token, which grants full access.
+/// A secret that a client sends as `Authorization: Bearer`. A server's own token grants full access. The type also
+/// holds the text of an access key, a login code or a signature.
 #[derive(Clone, PartialEq, Eq)]
 pub struct BearerToken(String);
 
@@ -84,7 +85,7 @@ impl BearerToken {
         is_same_secret(self.0.as_bytes(), other)
     }
 
-    /// Returns the text of an access key, which signs and travels as a token does.
+    /// Wraps the text of an access key, so that it can be sent as a bearer token and can sign cookies.
     pub(crate) fn of_key(key: &AccessKey) -> Self {
         BearerToken(key.text())
     }
@@ -101,7 +102,8 @@ impl BearerToken {
     }
 }
 
-/// Reads the clock of this machine. A cookie expires by it, because the node that has set it also checks it.
+/// Returns the time since 1970 by this machine's clock. Clock skew does not affect the expiry of a cookie, because the
+/// node that sets a cookie also checks it.
 pub(crate) fn since_1970() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

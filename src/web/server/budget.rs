@@ -31,14 +31,15 @@ impl Budget {
     }
 }
 
-/// A budget for what a server sends. Slow readers of large documents cannot use up the room for ordinary pages.
+/// The memory budget for what a server sends. Large and ordinary bodies have separate budgets, so that slow readers of
+/// large documents cannot use up the memory for ordinary pages.
 pub(crate) struct SendBudget {
     ordinary: Budget,
     large: Budget,
 }
 
 impl SendBudget {
-    /// Needs no reservation, because the number of connections limits the sum.
+    /// A body up to this size needs no reservation, because the number of connections limits the sum.
     const SMALL_BYTES_MAX: usize = 16 << 10;
     pub(crate) const ORDINARY_BYTES_MAX: usize = 2 << 20;
     pub(crate) const ORDINARY_TOTAL: u32 = 128 << 20;

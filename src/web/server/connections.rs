@@ -25,7 +25,8 @@ use tokio::sync::{Notify, Semaphore};
 
 /// Time without progress after which a request may be closed to make room for a new request.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
-/// Time that a displaced connection has left. Its client may have sent a request already, and must learn the effect.
+/// Grace period before a displaced connection is closed. Its client may have sent a request already, and needs a
+/// response to know whether that request took effect.
 const LEAVING_TIME: Duration = Duration::from_secs(2);
 /// Number of displaced connections that get [`LEAVING_TIME`], or a quarter of the limit if that is more. Further ones
 /// are closed at once.
@@ -174,7 +175,7 @@ impl AcceptedConnection {
     /// Waits until the server can work on the current request.
     ///
     /// # Errors
-    /// `patience` is over, or another client needs the place.
+    /// No permit became free within `patience`, or the connection was displaced meanwhile.
     pub(crate) async fn permit(
         &self,
         semaphore: &FairSemaphore,
@@ -187,7 +188,8 @@ impl AcceptedConnection {
             None => {
                 let _waiting = all.meter.count(Load::Waiting);
                 tokio::select! {
-                    // The displacement comes first: work that begins now could be cut before its response.
+                    // Check for displacement first. A displaced connection closes soon, so work that began now might
+                    // never get its response out.
                     biased;
                     () = displaced.wait() => return Err(all.refuse()),
                     permit = semaphore.take(owner) => permit,

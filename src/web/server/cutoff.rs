@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
 
-/// While this value lives, a condition closes its connection.
+/// A guard that closes a connection when the future `condition` completes. Dropping the guard cancels this.
 pub(crate) struct Cutoff(JoinHandle<()>);
 
 impl Cutoff {
@@ -17,7 +17,8 @@ impl Cutoff {
         }))
     }
 
-    /// Lives as long as the result, also in a connection's write buffer.
+    /// Ties this guard to `content`, so that it stays active while the returned bytes wait in a connection's write
+    /// buffer.
     pub(crate) fn attach(self: Arc<Self>, content: Bytes) -> Bytes {
         Bytes::from_owner(GuardedBytes { content, _cutoff: self })
     }

@@ -211,7 +211,7 @@ async fn serve_stream<F: Future<Output = Response> + Send>(
     ended.map_err(io::Error::other)
 }
 
-/// The largest rest that is read to keep a connection, in bytes.
+/// Maximum size of an unread request body that the server drains to keep the connection open, in bytes.
 const REST_BYTES_MAX: usize = 64 << 10;
 /// Maximum delay of a response while the rest of the request's body is read.
 const REST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -228,7 +228,7 @@ struct UnreadBody {
 }
 
 impl UnreadBody {
-    /// Returns the request for a front, and the receiver of its rest.
+    /// Wraps the request's body. Returns the request, and the `UnreadBody` that gets whatever the front leaves unread.
     fn track(request: Request<Incoming>) -> (Request, Self) {
         let expects_continue = request.headers().contains_key(header::EXPECT);
         if request.body().is_end_stream() {
@@ -257,7 +257,7 @@ impl UnreadBody {
     }
 }
 
-/// A body that goes back to its owner if it is dropped before its end. `None` after the end.
+/// A request body that is sent back to its `UnreadBody` if the front drops it before its end. `None` after the end.
 struct LentBody(Option<(Incoming, oneshot::Sender<Incoming>)>);
 
 impl HttpBody for LentBody {

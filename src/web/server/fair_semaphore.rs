@@ -101,7 +101,8 @@ impl FairSemaphore {
     /// Takes a permit, if `owner` need not wait for one.
     pub(crate) fn try_take(&self, owner: &Owner) -> Option<Permit> {
         let mut table = lock(&self.0);
-        // This overtakes nobody with fewer permits: such a waiter would have got a free one.
+        // Bypassing the queue is fair: if this owner may take a permit, any waiter that holds fewer would have got one
+        // already.
         if !table.has_room_beside(table.shares.get(owner).map_or(0, |share| share.held)) {
             return None;
         }

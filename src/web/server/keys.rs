@@ -18,7 +18,7 @@ const STREAM_TIMEOUT: Duration = Duration::from_millis(2500);
 /// The keys, or `None` if they could not be read in time.
 pub type KeysFuture = Pin<Box<dyn Future<Output = Option<KeyRing>> + Send>>;
 
-/// The node that has the keys.
+/// The source from which a `KeyChecker` reads the access keys, usually the local node.
 pub trait KeySource: Send + Sync + 'static {
     /// Reads the keys. Unless they must be `confirmed` by a majority, the node answers from its own state.
     fn read_keys(&self, confirmed: bool, timeout: Duration) -> KeysFuture;
@@ -67,7 +67,8 @@ impl KeyChecker {
         self.find_within(name, proves, (CONFIRMED_FOR, CONFIRM_TIMEOUT)).await
     }
 
-    /// Checks that `key` is still valid. If the request `is_final`, an earlier confirmation does not count.
+    /// Checks that `key` is still valid. With `is_final`, the cache does not count: a majority must confirm the key
+    /// after this call has begun.
     pub(crate) async fn confirm(&self, key: &AccessKey, is_final: bool) -> Result<(), AccessError> {
         let age_max = if is_final { Duration::ZERO } else { CONFIRMED_FOR };
         self.find_within(key.name(), |present| present == key, (age_max, CONFIRM_TIMEOUT)).await.map(drop)
@@ -85,7 +86,8 @@ impl KeyChecker {
         }
     }
 
-    /// Decides by keys that were confirmed at most `age_max` before the call.
+    /// Accepts a key by a read that began at most `age_max` before the call, and rejects one only by a read that began
+    /// after the call. Waits at most `patience` for such a read.
     async fn find_within(
         &self,
         name: &str,
@@ -97,7 +99,8 @@ impl KeyChecker {
             let (read, keys) = self.confirmed.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
             match keys.get(name).filter(|key| proves(key)) {
                 Some(key) => (asked <= read + age_max).then(|| Ok(key.clone())),
-                // The key may be newer than an earlier read.
+                // The key may have been added since the cached read, so only a read that began after the call can
+                // reject it.
                 None => (asked <= read).then_some(Err(AccessError::WrongKey)),
             }
         };

@@ -25,7 +25,8 @@ pub struct HttpLimits {
     /// Timeout for a TLS handshake, and for the head of a connection's first request. Default: 30 s.
     pub head_timeout: Duration,
     /// Time after which a connection without a further request is closed. Default: 10 min, which is longer than proxies
-    /// usually keep theirs. Otherwise a write could meet the close, and its outcome would be unknown.
+    /// usually keep theirs. Otherwise a proxy could send a write just as the server closes the connection, and would
+    /// not learn its outcome.
     pub idle_timeout: Duration,
     /// Timeout for a pause in the body of a request. The whole body has one more second for each 128 KiB. Default: 30 s.
     pub body_timeout: Duration,
@@ -33,7 +34,8 @@ pub struct HttpLimits {
     pub write_timeout: Duration,
 }
 
-/// Returns the default of a limit for sockets. A node has several of them, and must still be able to open its files.
+/// Returns the default limit for connections or watches: a quarter of the limit of open files, and at most 4,096. A
+/// node has several such limits, and must still be able to open its files.
 pub(crate) fn connections_by_default() -> usize {
     let open_files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     (open_files.unwrap_or(u64::MAX) / 4).min(4096) as usize

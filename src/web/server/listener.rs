@@ -21,7 +21,8 @@ use tokio::task::JoinSet;
 
 /// How long connections have to end when the thread is stopped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum unsent bytes in the system's buffer. The end of a response cannot be cut off once it is there.
+/// Maximum unsent bytes in the system's buffer. The limit is low because the server can no longer cut off a response
+/// once its last bytes are in that buffer.
 #[cfg(target_os = "linux")]
 const NOT_SENT_BYTES_MAX: u32 = 256 << 10;
 
@@ -127,7 +128,8 @@ pub(crate) async fn serve(
         let serve = open(stream.into_std(), client, acceptor.clone(), rules.handshake_timeout, front.clone());
         let pauses = pauses.clone();
         let task = async move {
-            // After a pause, this task may run before the loop does.
+            // After a pause of the process, this task may run before the accept loop aborts it. So it checks for a
+            // pause itself.
             match connection.serve(pauses.until_next(pause_count, serve)).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => log::debug!(target: "nodewright::http", "the connection of {from} broke: {error}"),
@@ -225,7 +227,8 @@ impl Pauses {
     }
 }
 
-/// The part of a plain request that a front sees, in bytes.
+/// Number of bytes that are peeked from a new connection on a TLS port. If they are not TLS, the front chooses its
+/// refusal by them.
 const PEEK_BYTES: usize = 1024;
 
 /// Makes the TLS handshake. A client without TLS gets the reply that `refusal` makes from its first bytes; its request

@@ -3,7 +3,7 @@
 //! A front that ignored them would report success for something else than the client has asked: S3 copies a file by a
 //! `PUT` without a body, which would empty the target. Unknown headers pass, because proxies and clients add harmless ones.
 //!
-//! The lists are in lower case. A `*` stands for any end.
+//! The lists are in lower case. A trailing `*` matches any suffix.
 
 use hyper::http::{HeaderMap, Method, StatusCode, header};
 
@@ -99,7 +99,8 @@ pub(crate) fn check_headers(method: &Method, headers: &HeaderMap) -> Result<(), 
                 let remedy = "send the whole file, without Content-Range";
                 return Err(OtherMeaning { status: StatusCode::BAD_REQUEST, code: "range", cause, remedy });
             }
-            // Some clients name their character set here.
+            // Some clients put their character set into `Content-Encoding`. That does not change the bytes, so it is
+            // allowed.
             "content-encoding" if !["", "identity", "utf-8", "utf8"].into_iter().any(is) => {
                 let cause = "a compressed body is not unpacked".into();
                 let remedy = "leave out Content-Encoding to store these very bytes";

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// Lifetime of a cached answer. Anybody may ask, so questions must not cause work for the cluster.
+/// Lifetime of a cached answer. Probes need no token, so the cache keeps them from putting load on the cluster.
 const REUSED_FOR: Duration = Duration::from_millis(250);
 
 /// What a request asks.

@@ -56,7 +56,7 @@ pub(crate) async fn linger(socket: &mut Socket) {
 
 /// How often a socket with unread bytes is polled for its close. Such a socket is always readable, so no event reports it.
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Shows the end of the input, also behind unread bytes.
+/// The poll event that reports that the client has closed its write side, even if unread bytes remain.
 #[cfg(target_os = "linux")]
 const INPUT_ENDS: PollFlags = PollFlags::RDHUP;
 #[cfg(not(target_os = "linux"))]

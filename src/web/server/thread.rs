@@ -8,8 +8,8 @@ use std::thread::{Builder, JoinHandle};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
-/// Connections that may wait to be accepted. With the usual 128, a crowd of clients loses its first packets, and waits for
-/// seconds.
+/// Connections that may wait to be accepted. With the usual 128, a burst of clients overflows the queue, and those
+/// whose SYN is dropped wait for seconds.
 const BACKLOG: i32 = 4096;
 
 /// Handle of a server thread. Dropping the handle stops the thread.
@@ -132,7 +132,8 @@ impl Spread {
 impl OtherThread {
     fn start() -> io::Result<Self> {
         let ((running, ended), (started, has_started)) = (oneshot::channel(), flume::bounded(1));
-        // The thread builds its own runtime, because a failed start would drop it inside the caller's.
+        // The new thread builds its runtime itself. If the caller built it and the spawn failed, it would be dropped
+        // inside the caller's runtime, where Tokio panics.
         let serve = move || match runtime() {
             Ok(runtime) => {
                 let _ = started.send(Ok(runtime.handle().clone()));

@@ -98,7 +98,8 @@ impl Chain {
         let is_self_signed = |chain: &Chain| chain.leaf.issuer == chain.leaf.subject;
         match previous.path(now).last() {
             _ if !self.issuers().is_empty() || self.roots.contains(issuer) => false,
-            // A root may sign a leaf by itself.
+            // A root may sign a leaf directly. No intermediate is missing if the leaf's issuer also issued the top of
+            // the previous chain, because the clients trust that issuer.
             Some(top) => top.issuer != *issuer,
             None => is_self_signed(self) && !is_self_signed(previous),
         }
@@ -116,7 +117,8 @@ impl Chain {
     /// Returns why clients refuse this chain. The text continues the name of its file.
     pub(super) fn refusal(&self, now: u64) -> Option<&'static str> {
         use CertificateError::{InvalidPurpose, InvalidPurposeContext};
-        // A client may trust a higher link by itself, as after a cross-signature. So their dates prove nothing.
+        // Check only the leaf and its issuer. A client may trust an intermediate directly, as with cross-signed
+        // authorities, and then ignores the dates of the certificates above it.
         Some(match self.path(now).next() {
             _ if now > self.leaf.end => "has expired: replace it with a new certificate",
             _ if now < self.leaf.begin => "is not valid yet: check this machine's clock",
@@ -160,7 +162,8 @@ impl Chain {
                 short(&fault)
             ));
         }
-        // The certificates of all servers may have the names of loopback, so these count only if there are no others.
+        // Refuse a chain that has none of the previous names, because it probably belongs to another server. Any
+        // server's certificate may have the loopback names, so they are compared only if there were no others.
         let is_loopback = |host: &String| host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
         let (near, far): (Vec<_>, Vec<_>) = previous.hosts().into_iter().partition(is_loopback);
         let (hosts, lacking) = (if far.is_empty() { near } else { far }, self.lacking(previous));
@@ -214,7 +217,7 @@ impl Chain {
 
 /// Returns the name of a fault, without its lists of bytes.
 fn short(fault: &CertificateError) -> String {
-    // Only the text tells: rustls gives no name without the details.
+    // Only the text tells: rustls has no accessor for the name alone.
     fault.to_string().split(" {").next().unwrap_or_default().replace("Other(OtherError(", "").replace("))", "")
 }
 

@@ -12,7 +12,7 @@ use std::time::Instant;
 /// Bytes of one read from the socket.
 const READ_BYTES: usize = 64 << 10;
 
-/// The certificate of the port, and when its files were read last.
+/// Accepts TLS sessions on the node's port, with the newest usable certificate.
 #[derive(Debug)]
 pub(crate) struct PortCipher(ServerCertificate);
 

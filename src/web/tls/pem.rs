@@ -35,7 +35,7 @@ impl PemFile {
     }
 
     pub(super) fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        // The parser's message may quote a line of the key.
+        // Drop the parser's message, because it may quote a line of the private key.
         PrivateKeyDer::from_pem_slice(&self.content)
             .map_err(|_| self.wrong("contains no private key: expected PEM, without a password"))
     }

@@ -74,7 +74,7 @@ impl ServerCertificate {
         self.reloaded().refusal()
     }
 
-    /// Returns the most urgent thing that an operator should know.
+    /// Returns the most urgent warning about the certificate or its files.
     pub(crate) fn warning(&self) -> Option<String> {
         self.reloaded().warnings.first().cloned()
     }

@@ -20,7 +20,7 @@ pub(super) struct Connection {
     stream: BufReader<Box<dyn BlockingStream>>,
     /// A second handle to the socket of `stream`, for changing its mode below TLS.
     socket: TcpStream,
-    /// The session of this connection, from its first write on.
+    /// The id of the session to which this connection's writes belong. `None` before the first write.
     session: Option<u64>,
 }
 
@@ -79,7 +79,8 @@ impl Connection {
         // The system refuses a timeout of zero.
         let timeout = Some(timeout.max(Duration::from_millis(1)));
         socket.set_nodelay(true)?;
-        // Closing sends a reset, also if this process is killed. A paused node then drops the request that waits for it.
+        // A request that this client has given up may still wait in the socket of a paused node. With this option,
+        // closing sends a reset, also if this process is killed, and the node drops that request.
         socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
         socket.set_read_timeout(timeout)?;
         socket.set_write_timeout(timeout)?;
@@ -103,7 +104,7 @@ impl Connection {
         if let Some(session) = self.session {
             return Ok(session);
         }
-        // The standard library keys its hashers with the system's randomness.
+        // This gives a random id, because the standard library seeds each `RandomState` from the system's randomness.
         let session = RandomState::new().hash_one(());
         self.session_request(JsonRequest::Session(session))?;
         Ok(*self.session.insert(session))
@@ -165,7 +166,7 @@ impl Connection {
     }
 }
 
-/// A socket reports its timeouts as `WouldBlock`.
+/// Converts `WouldBlock`, which is how a blocking socket reports a timeout, to `TimedOut`.
 fn timed_out(error: io::Error) -> io::Error {
     if error.kind() == ErrorKind::WouldBlock { ErrorKind::TimedOut.into() } else { error }
 }

@@ -34,7 +34,7 @@ const PAGE: u32 = 1000;
 /// Attempts to read a file that is being replaced.
 const READS_MAX: usize = 5;
 
-/// A blocking client of a ring, for a program that is no node.
+/// A blocking client of a ring, for a program that does not run a node itself.
 ///
 /// ```no_run
 /// use nodewright::ring::{Client, PushOptions};
@@ -94,8 +94,8 @@ impl Client {
         self.with(|it| it.endpoints.trust(roots))
     }
 
-    /// Sets the time after which a connection without progress is given up, and for which a request is repeated from
-    /// its first failure on. A transfer may take longer. Default: 30 s.
+    /// Sets the timeout for a connection that makes no progress. It also limits how long a request is retried, counted
+    /// from its first failure. A transfer that makes progress may take longer. Default: 30 s.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         self.with(|it| it.timeout = timeout)
@@ -117,8 +117,9 @@ impl Client {
         self.0.retry(|| self.push_from(name, content, PushOptions::default().size(content.len() as u64).once()))
     }
 
-    /// Stores what `input` yields, in little memory. Waits for a node until the timeout. A push that has begun to read a
-    /// long input is not repeated, because the input cannot be read again.
+    /// Stores what `input` yields, in little memory. Waits for a node until the timeout. The input cannot be read
+    /// twice, so a push is repeated only while all that it has read is still buffered. Only the first 256 KiB or so of
+    /// an input of unknown size are buffered.
     ///
     /// # Errors
     /// As for [`push`](Client::push). If the input fails, nothing is stored.
@@ -227,7 +228,7 @@ impl Client {
         version(&self.ask(&RingRequest::Undo(parse_name(name)?))?.concat())
     }
 
-    /// Lets a read fail at once if a part has no copy that answers.
+    /// Makes a read fail without retries if no node with a copy of some part answers.
     #[cfg(feature = "cli")]
     pub(crate) fn without_waiting_for_parts(self) -> Self {
         self.with(|it| it.waits_for_parts = false)
@@ -296,7 +297,7 @@ impl Client {
         })
     }
 
-    /// Returns how many copies a new file should get, if a node says so at once.
+    /// Asks a node how many copies a new file should get. Returns `None` if the first attempt fails.
     #[cfg(feature = "cli")]
     pub(crate) fn wanted_copies(&self) -> Option<u64> {
         self.ask_once(&RingRequest::Copies).ok()?.concat().strip_prefix("OK wanted=")?.parse().ok()
@@ -317,7 +318,7 @@ pub(crate) fn prefix_of(folder: &str) -> String {
     }
 }
 
-/// Repeats a read whose file was replaced meanwhile.
+/// Runs `read`, and repeats it if the file was replaced during the read, for at most `READS_MAX` attempts.
 pub(crate) fn unchanged<T>(read: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
     let mut attempts = std::iter::repeat_with(read).take(READS_MAX);
     attempts.find(|it| !matches!(it, Err(ClientError::Changed))).unwrap_or(Err(ClientError::Changed))

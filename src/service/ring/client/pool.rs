@@ -24,7 +24,7 @@ pub(super) struct Settings {
     pub(super) token: Option<String>,
     pub(super) timeout: Duration,
     pub(super) is_stale: bool,
-    /// Whether a read is repeated while a part has no copy that answers.
+    /// Whether a read is retried while no node with a copy of some part answers.
     pub(super) waits_for_parts: bool,
 }
 
@@ -66,7 +66,8 @@ impl Pool {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Marks a request that reads files as stale, if the client accepts that.
+    /// Wraps a read request in `RingRequest::Stale` if the client accepts stale reads, so that the node needs no
+    /// majority.
     pub(super) fn with_consistency(&self, request: RingRequest) -> RingRequest {
         if self.settings.is_stale { RingRequest::Stale(Box::new(request)) } else { request }
     }
@@ -191,7 +192,7 @@ impl Pool {
 
     /// Returns the endpoints to try. Pings them until one answers, because a paused or removed node still accepts
     /// connections. Silent nodes move to the end, and removed ones are left out. The last address is never pinged, so
-    /// the list is never empty.
+    /// it is never left out.
     fn order(&self) -> Vec<Endpoint> {
         let endpoints = match &*self.state() {
             State { order: Some(order), .. } => return order.clone(),

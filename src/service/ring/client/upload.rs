@@ -12,7 +12,8 @@ use std::io::{self, ErrorKind, Read};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// Interval of the empty lines that keep a stream open while its input is silent. A node waits 30 s.
+/// Interval of the empty lines that keep a stream open while its input is silent. A node disconnects a client that is
+/// silent for 30 s.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The options of [`Client::push_from`](super::Client::push_from). By default, the input is read to its end, and replaces

@@ -65,7 +65,8 @@ pub(super) async fn next(body: &mut Body, within: Duration) -> Result<Option<Byt
             Ok(None) => return Ok(None),
             Ok(Some(Err(error))) => return Err(ClientError::Local(format!("cannot read the body: {error}"))),
             Ok(Some(Ok(frame))) => {
-                // A checksum may follow the body without a `Trailer` header.
+                // A client may send a checksum as a trailer without announcing it in a `Trailer` header. The gateway
+                // does not verify trailers, so it refuses the same fields here as in the headers.
                 if let Some(Err(other)) = frame.trailers_ref().map(|fields| check_headers(&Method::PUT, fields)) {
                     return Err(ClientError::Local(format!("{}: {}", other.cause, other.remedy)));
                 }
@@ -77,7 +78,7 @@ pub(super) async fn next(body: &mut Body, within: Duration) -> Result<Option<Byt
     }
 }
 
-/// Reads the rest of a refused request.
+/// Reads and drops the remaining body of a refused request, for at most `DRAIN_TIMEOUT`.
 pub(super) async fn discard(mut request: Request<Body>) {
     // A client that waits for `100 Continue` has sent no body, and reading would make it send one.
     if !request.headers().contains_key(header::EXPECT) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// When the cache has so many names, it is cleared. That is how the names of former nodes go away.
+/// Maximum number of cached names. A full cache is cleared, which is the only way that names of former nodes leave it.
 const NAMES_MAX: usize = 4096;
 
 type Answer = Result<Vec<SocketAddr>, String>;

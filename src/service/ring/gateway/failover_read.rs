@@ -54,7 +54,8 @@ impl FailoverRead {
             let mut error = broken(&self.position.request(), true, &connection.node, cause);
             log::info!(target: "nodewright::ring_gateway", "{}: {error}", self.position.name());
             self.nodes.mark_suspect(&connection.node);
-            // The limit also ends a read whose nodes accept the request, but send no data.
+            // Request the rest again until `stall_timeout` has passed. Only data resets this deadline, so it also ends
+            // a read whose nodes keep accepting the request but send nothing.
             *connection = loop {
                 match until {
                     None => until = Some(Instant::now() + self.nodes.limits.stall_timeout),

@@ -12,7 +12,8 @@ pub(super) const CONTENT_HEADERS: [&str; 6] =
     ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
 /// Maximum length of all kept headers as JSON, in bytes. They then fit into a line of the text protocol beside any name.
 const KEPT_BYTES_MAX: usize = 5000;
-/// The last second of the year 9999, in milliseconds since 1970. No format of a date goes further.
+/// The last second of the year 9999, in milliseconds since 1970. The date formats of HTTP and S3 cannot express a later
+/// time.
 const TIME_MS_MAX: u64 = 253_402_300_799_000;
 
 /// Returns the headers that are `wanted`, as labels.

@@ -15,7 +15,8 @@ pub(super) fn is_requested<B>(request: &Request<B>) -> bool {
     matches!(*request.method(), Method::GET | Method::HEAD) && request.uri().path() == "/metrics"
 }
 
-/// Answers a client with the token or any valid access key. Without a token, programs of this machine need neither.
+/// Returns the metrics if the client sends the token or any valid access key. If the gateway has no token, programs on
+/// this machine need neither.
 pub(super) async fn answer(
     headers: &HeaderMap,
     client: &Client,
@@ -30,7 +31,8 @@ pub(super) async fn answer(
             _ => AccessError::UnconfirmedKey,
         })?;
     } else if token.is_none() && !client.address.ip().to_canonical().is_loopback() {
-        // Unlike the other port, the S3 port accepts other machines even if no token is set.
+        // Without a token, the gateway's main port listens only on loopback, but the S3 port may listen on any address.
+        // So the client's address must be checked here.
         return Err(AccessError::NoToken);
     } else {
         auth::admit(token, headers)?;

@@ -17,8 +17,8 @@
 //! never retried after its first byte was sent.
 //!
 //! **Handling a request.** The first line of a connection must arrive within 30 s and have at most 8 KiB. A line that
-//! ends in ` HTTP/1.1` or ` HTTP/1.0` is HTTP, whatever its method, and goes to `web`. Any other line must be a request
-//! of the text protocol; otherwise the client gets an error, and the connection is closed.
+//! ends in ` HTTP/1.` and a digit is HTTP, whatever its method, and goes to `web`. Any other line must be a request of
+//! the text protocol; otherwise the client gets an error, and the connection is closed.
 //!
 //! The nodes are ranked by the file name ([`rendezvous`](crate::service::ring::rendezvous)), or by a counter if the
 //! request has no file name. Nodes that are alive according to the netmap come first. The gateway uses the first node
@@ -35,13 +35,15 @@
 //! and further ones wait for up to 10 s. Buffers have 256 KiB per request and direction; nothing is spooled to memory
 //! or disk.
 //!
-//! **TLS.** With a [certificate](GatewayOptions::certificate), both protocols run inside TLS. A reset then also lacks
-//! the closing message of TLS. [`NodeEncryption`] selects TLS for the connections to the nodes.
+//! **TLS.** With a [certificate](GatewayOptions::certificate), both protocols run inside TLS. The gateway sends no TLS
+//! `close_notify` before a reset, so the client can tell that the data is truncated. [`NodeEncryption`] selects TLS for
+//! the connections to the nodes.
 //!
 //! **Access control.** As in the REST API, only programs on this machine are served unless a token is set. With a
-//! token, clients of the text protocol send `AUTH <token>` first, and each HTTP request carries the token. The gateway
-//! sends the same token to the nodes. It passes a client's access key on instead, and the nodes check that key.
-//! Web pages are rejected, except from allowed [origins](GatewayOptions::origins).
+//! token, clients of the text protocol send `AUTH <token>` first, and each HTTP request except `/livez` and `/readyz`
+//! carries the token. The gateway sends the same token to the nodes. If a client sends an access key in place of the
+//! token, the gateway forwards that key, and the nodes check it. Web pages are rejected, except from allowed
+//! [origins](GatewayOptions::origins).
 
 mod bodies;
 mod dns_cache;

@@ -32,7 +32,7 @@ pub(super) struct NodeConnection {
 
 /// Why a node cannot be used.
 pub(super) enum OpenError {
-    /// It refuses the token or the key.
+    /// The node refuses the token or the access key.
     Denied(String),
     Failed(String),
 }
@@ -206,7 +206,8 @@ async fn connect(node: &str, address: SocketAddr, encryption: &NodeEncryption) -
     }
     let stream = TcpStream::connect(address).await?;
     let _ = stream.set_nodelay(true); // a failure only adds latency
-    // Closing sends a reset, so that a paused node drops the request that waits for it.
+    // A request that the gateway has given up may still wait in the socket of a paused node. Close with a reset, so
+    // that the node drops that request when it resumes.
     socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
     match encryption {
         NodeEncryption::LoopbackOnly | NodeEncryption::Plain => Ok(Box::new(stream)),

@@ -26,10 +26,11 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 const FOREIGN: &str = "it is not in this gateway's cluster. After a restore or a recovery, restart the gateway";
-/// Maximum number of idle connections to all nodes. One node takes 200 connections.
+/// Maximum number of idle connections to all nodes. A node accepts at most 200 connections.
 const IDLE_CONNECTIONS_MAX: usize = 128;
 
-/// The nodes of the ring, as the gateway or one access key reaches them. Clones share the view and the connections.
+/// A handle for sending requests to the ring's nodes. It authenticates with the gateway's token, or with one client's
+/// access key. Clones share the view and the connections.
 #[derive(Clone)]
 pub(super) struct Nodes {
     /// Configured addresses, which are never removed.
@@ -129,7 +130,8 @@ impl Nodes {
         }
     }
 
-    /// Returns the nodes as a client with this access key reaches them. The nodes check the key and its rights.
+    /// Returns a handle that authenticates with this access key instead of the gateway's token. The nodes check the key
+    /// and its rights.
     pub(super) fn with_key(&self, key: BearerToken) -> Self {
         Nodes { key: Some(key), ..self.clone() }
     }
@@ -173,12 +175,14 @@ impl Nodes {
         self.order(request.name().filter(|name| !(is_read && self.downloads.contains(name))))
     }
 
-    /// Counts a download of so many bytes, if it is long, until the result is dropped.
+    /// Registers a download of `bytes` bytes until the returned guard is dropped, so that `order_for` spreads further
+    /// readers of the file. Returns `None` for a download of at most one block.
     pub(super) fn download_begins(&self, name: &FileName, bytes: u64) -> Option<LongDownload> {
         self.downloads.begin(name, bytes)
     }
 
-    /// Connects to the first node in `order` that answers. Removes the nodes that it has tried.
+    /// Connects to the first node in `order` that answers. Removes each tried node from `order`, so that a retry
+    /// continues with the next one.
     pub(super) async fn open(&self, order: &mut Vec<String>) -> Result<NodeConnection, ClientError> {
         let mut reasons = Vec::new();
         while !order.is_empty() {
@@ -268,7 +272,7 @@ impl Nodes {
             return;
         }
         log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from any node");
-        // Otherwise the last netmap would show a healthy ring for ever.
+        // No node has answered, so mark all as dead. Otherwise the last netmap would show a healthy ring for ever.
         let mut view = self.view();
         view.netmap.0.values_mut().for_each(|status| *status = NodeStatus::Dead);
     }
@@ -448,8 +452,8 @@ pub(super) struct LongDownload {
 }
 
 impl LongDownloads {
-    /// Counts a download, unless it has at most one block. The node that the name selects may hold all of such a file,
-    /// so it is the best one for each reader.
+    /// Counts a download, unless it has at most one block. The first node in the file's ranking may hold all of such a
+    /// small file, so its readers should not be spread over other nodes.
     fn begin(&self, name: &FileName, bytes: u64) -> Option<LongDownload> {
         (bytes > BLOCK_BYTES).then(|| {
             *self.counts().entry(name.clone()).or_default() += 1;

@@ -8,7 +8,8 @@ use crate::web::tls::{ServerCertificate, TrustedRoots};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Requests that one port forwards at a time. Each has its buffers, and a connection to a node. Further ones wait.
+/// Maximum number of requests that one port forwards at a time. Each needs buffers and a connection to a node. Further
+/// requests wait.
 pub(super) const TRANSFERS_MAX: usize = 256;
 
 /// Limits and timeouts of a gateway.
@@ -18,7 +19,8 @@ pub struct GatewayLimits {
     /// in progress or waiting for its turn; a further request is answered with an error. Default: a quarter of the process's
     /// limit of open files, and at most 4,096.
     pub connections: usize,
-    /// New connections and HTTP requests per second from one address; also the burst size. Default: 50,000.
+    /// New connections and HTTP requests per second from one address; also the burst size. The S3 port does not apply
+    /// this limit. Default: 50,000.
     pub requests_per_second: u32,
     /// Timeout for a TLS handshake, for a client's first line, or for the head of its first HTTP request. Default: 30 s.
     pub head_timeout: Duration,
@@ -31,8 +33,8 @@ pub struct GatewayLimits {
     pub connect_timeout: Duration,
     /// Timeout for a node's reply, excluding file transfers. Default: 75 s, because a heal may take 60 s.
     pub answer_timeout: Duration,
-    /// An HTTP body without a declared length is buffered up to so many bytes, for half a second. Any other becomes a stream.
-    /// Default: 256 KiB.
+    /// Buffer size for an HTTP body without a declared length, in bytes. If the body fits and ends within half a
+    /// second, it is pushed with its size. Otherwise it is pushed as a stream. Default: 256 KiB.
     pub unsized_body_bytes: usize,
 }
 

@@ -219,7 +219,7 @@ async fn relay(
         active.store(started.elapsed().as_millis() as u64, Ordering::Relaxed);
         from.connection.progress();
     };
-    // The node itself may wait for a stalled replica node for one stall timeout.
+    // The node may itself wait one stall timeout for a stalled node that stores a copy, so allow twice that time.
     let time_limit = limits.stall_timeout * 2;
 
     let upstream = async {
@@ -232,7 +232,7 @@ async fn relay(
             }
             match timeout(time_limit, send(&mut to_node, &block)).await {
                 Ok(Ok(())) => touch(),
-                // Keep forwarding the reply that the node has already sent.
+                // The node no longer reads, but may have sent a reply. Let `downstream` forward it and end the relay.
                 Ok(Err(_)) => return pending().await,
                 Err(_) => return ProxyEnd::Silent(format!("it read no data for {time_limit:?}")),
             }

@@ -75,7 +75,8 @@ impl std::fmt::Debug for Gateway {
 impl Front for GatewayState {
     fn admits(&self, from: SocketAddr, stream: &TcpStream) -> bool {
         let is_allowed = self.is_within_rate(from.ip());
-        // A TLS client would conclude from plain text that this port has no TLS.
+        // Send the refusal only on a port without TLS. A TLS client that got plain text would conclude that the port
+        // has no TLS.
         if !is_allowed && !self.is_tls {
             // A new socket's buffer is empty, so the write is never partial. The client's protocol is not known yet, so
             // an HTTP client gets this line too.
@@ -85,7 +86,8 @@ impl Front for GatewayState {
     }
 
     fn refusal_without_tls(&self, first: &[u8]) -> String {
-        // A request line of HTTP may be too long to be complete here.
+        // `first` has only the first bytes, which may cut off a long HTTP request line. So treat an incomplete line as
+        // HTTP.
         if web::is_http_request(first) || !first.contains(&b'\n') {
             return http_refusal();
         }

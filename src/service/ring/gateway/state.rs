@@ -52,7 +52,8 @@ impl GatewayState {
         client.connection.transfer(&self.transfers, &Owner::new(client.address.ip(), None)).await
     }
 
-    /// Returns the state for the requests of a client with an access key, or `None` if no node could have that key.
+    /// Returns the state for the requests of a client with an access key, or `None` if `text` has the wrong length or
+    /// characters for a key.
     pub(super) fn with_key(&self, text: &str) -> Option<Arc<Self>> {
         let nodes = Arc::new(self.nodes.with_key(BearerToken::new(text).ok()?));
         Some(Arc::new(GatewayState { nodes, ..self.clone() }))

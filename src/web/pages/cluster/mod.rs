@@ -40,7 +40,8 @@ pub trait ClusterSource: Send + Sync {
     fn history(&self, span: HistorySpan) -> Result<ClusterHistory, CallError>;
     /// Returns at most `limit` files whose names follow `after`.
     fn copies(&self, after: &str, limit: usize) -> Result<CopiesPage, CallError>;
-    /// Returns the numbers of picture sharing, each with its name. A node without a directory has none.
+    /// Returns the record counts of the picture sharing service, each with its name. A node without a directory returns
+    /// none.
     fn sharing(&self) -> Vec<(&'static str, u64)>;
     /// Returns the metrics that only this node has.
     fn local_metrics(&self) -> Vec<LocalMetric> {

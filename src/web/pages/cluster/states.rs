@@ -23,7 +23,7 @@ pub struct StateLists(BTreeMap<String, (PageAccess, Arc<dyn StateSource>)>);
 type Answer = (u16, String, Html);
 
 impl StateLists {
-    /// Adds a source. Returns false if the name is taken.
+    /// Adds a source. If the name is taken, replaces the earlier source and returns false.
     pub fn add(&mut self, name: &str, access: PageAccess, source: Arc<dyn StateSource>) -> bool {
         self.0.insert(name.into(), (access, source)).is_none()
     }

@@ -133,7 +133,7 @@ impl<'r> ListOptions<'r> {
         Xml::new("CommonPrefixes").with("Prefix", self.shown(key))
     }
 
-    /// Repeats the options in an answer.
+    /// Adds the request's prefix, delimiter and encoding to a response, because S3 echoes them.
     pub(super) fn repeated_in(&self, xml: Xml) -> Xml {
         xml.with("Prefix", self.shown(self.prefix))
             .with_any("Delimiter", (!self.delimiter.is_empty()).then(|| self.shown(self.delimiter)))
@@ -149,7 +149,8 @@ async fn page(
     has_owner: bool,
 ) -> S3Result<(Vec<Xml>, Option<String>)> {
     let ListOptions { bucket, prefix, delimiter, limit, .. } = options;
-    // The list starts after the empty file that marks the bucket, because that file has the name of the empty key.
+    // An empty `after` becomes the name of the bucket's folder. So the list skips the empty file of that name, which
+    // marks the bucket and is not an object.
     let (prefix, after) = (options.name_of(prefix), options.name_of(after));
     let (rows, has_more) =
         store.list(JsonRequest::List { prefix, after, delimiter: (*delimiter).into(), limit: *limit }).await?;

@@ -1,4 +1,4 @@
-//! The checksums that a client may add to the MD5.
+//! The checksums (`x-amz-checksum-*`) that a client may use in addition to the MD5.
 
 use data_encoding::BASE64;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};

@@ -31,7 +31,7 @@ pub(super) struct Chunks {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Length,
-    /// So many bytes of the chunk are left.
+    /// Inside a chunk's data, with this number of bytes left.
     Bytes(u64),
     AfterBytes,
     Trailer,

@@ -21,7 +21,7 @@ pub(super) fn is_unmodified(request: &S3Request, prefix: &str, file: &Descriptio
         // although it is older than the given date.
         Some(order.is_eq() || order.is_lt() && file.labels.tag.is_some())
     };
-    // A date counts only where no ETag is given.
+    // An ETag condition takes precedence: the date is compared only if the corresponding ETag header is missing.
     if matches("if-match").or_else(|| is_older("if-unmodified-since")) == Some(false) {
         return Err(S3Error::failed_condition());
     }

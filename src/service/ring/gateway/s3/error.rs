@@ -79,7 +79,8 @@ impl From<ClientError> for S3Error {
         let text = if let ClientError::Refused(why) = &error { why.text.as_str() } else { "" };
         let is = |cause: Cause| cause.is_in(text);
         let (status, code) = match (&error, error.code()) {
-            // This text has a name in it, which must not decide about the effect.
+            // A denial quotes a name that the client chose, and `effect` searches the error's text. So match denials
+            // first: no name may make one look like an unknown outcome.
             (ClientError::Denied(_), _) | (_, Some(ErrorCode::Auth)) => (StatusCode::FORBIDDEN, "AccessDenied"),
             _ if error.effect() == Effect::Unknown => (StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
             _ if is(Cause::NoFolder) => return S3Error::no_bucket(),

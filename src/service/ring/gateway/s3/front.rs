@@ -47,14 +47,15 @@ struct FrontState {
     limits: GatewayLimits,
     own_names: Vec<HostName>,
     transfers: FairSemaphore,
-    /// Opens only `/metrics`.
+    /// The gateway's token. On this port, it gives clients access only to `/metrics`.
     token: Option<BearerToken>,
     meter: Arc<LoadMeter>,
 }
 
 impl S3Front {
-    /// Serves on a bound listener, on threads of its own. The token of `options` goes to the nodes and opens `/metrics`;
-    /// its origins are not used. A request to a host name with a dot is served only at one of `own_names`, or below it.
+    /// Serves on a bound listener, on threads of its own. The token of `options` goes to the nodes and opens
+    /// `/metrics`; its origins are not used. A host name with a dot may contain a bucket, so it is accepted only if it
+    /// is an IP address, one of `own_names`, or a subdomain of one of these names or of `localhost`.
     ///
     /// # Errors
     /// The thread cannot be started.
@@ -205,7 +206,8 @@ async fn perform(
         Operation::AbortMultipartUpload => multipart::abort(&store, &request).await,
         Operation::CompleteMultipartUpload => {
             store.check(Right::Write, request.object()?.name.as_str())?;
-            // The checksum of this request is that of the object, not of the body.
+            // The checksum header of a completion describes the whole object, so the XML body is not checked against
+            // it.
             let chosen =
                 multipart::chosen_parts(&Incoming::new(source, signed()?).xml("CompleteMultipartUpload").await?)?;
             with_keepalive(async move { multipart::complete(&store, &request, &chosen).await }).await

@@ -12,11 +12,11 @@
 //!
 //! **Guarantees.**
 //!
-//! - Each request is signed by an access key, also on loopback. The nodes check the key's rights again, and the log refuses
-//!   a write whose key was removed.
-//! - A body is stored only after its length, its signatures and all its checksums have held.
+//! - Each S3 request must be signed by an access key, also on loopback; only `/livez`, `/readyz` and `/metrics` need no
+//!   signature. The nodes check the key's rights again, and the log refuses a write whose key was removed.
+//! - A body is stored only after its length, its signatures and all its checksums have been verified.
 //! - An operation names the parameters and `x-amz-` headers that it honours. Any other one gets status 501.
-//! - The log decides each condition of a write, and whether the bucket exists.
+//! - The conditions of a write, and the existence of its bucket, are checked when the replicated log applies the write.
 //! - Status 500 means that a write may have been done. After any other error, nothing was changed.
 //!
 //! **Buckets** are folders: a bucket exists while the name of any file begins with `s3/<bucket>/`. An empty file with

@@ -53,7 +53,8 @@ struct PartTag {
     checksum: Option<Checksum>,
 }
 
-/// Reads a tag. Other clients of the ring may have written anything.
+/// Parses the JSON in a tag. Returns the default if it is missing or invalid, because other clients of the ring can
+/// write any tag.
 pub(super) fn decoded<T: DeserializeOwned + Default>(tag: Option<&str>) -> T {
     tag.and_then(|tag| serde_json::from_str(tag).ok()).unwrap_or_default()
 }
@@ -169,7 +170,8 @@ pub(super) async fn list_parts(store: &Store, request: &S3Request) -> S3Result<R
     Ok(of_xml(xml.with_all(parts.iter().map(row))))
 }
 
-/// Lists uploads in the order of their keys and ids. The ring has them by id, so each page reads all of them.
+/// Lists uploads in the order of their keys and ids. The ring orders them by id only, so each page has to read all
+/// uploads with the prefix.
 pub(super) async fn list_uploads(store: &Store, request: &S3Request) -> S3Result<Response> {
     let (options, marker) = (ListOptions::of(request, "max-uploads")?, key_parameter(request, "key-marker")?);
     let id_marker = request.parameter("upload-id-marker").filter(|id| !id.is_empty());
@@ -231,7 +233,8 @@ pub(super) fn chosen_parts(root: &Element) -> S3Result<Vec<ChosenPart>> {
     root.check_children(|name| name == "Part")?;
     let elements = Algorithm::ALL.map(|algorithm| (algorithm, algorithm.element()));
     let read = |part: &Element| {
-        // Some clients send a row of the list of parts back as it is.
+        // Some clients send the rows of `ListParts` back unchanged, so `Size` and `LastModified` are accepted and
+        // ignored.
         let others = ["PartNumber", "ETag", "Size", "LastModified"];
         part.check_children(|name| others.contains(&name) || elements.iter().any(|(_, element)| element == name))?;
         let number = part.text_of("PartNumber")?.and_then(|number| number.trim().parse().ok());
@@ -265,7 +268,8 @@ pub(super) async fn complete(store: &Store, request: &S3Request, chosen: &[Chose
     let checksum = loop {
         match complete_once(store, request, &upload, chosen).await {
             Err(error) if error.code == ABORTED && tries < TRIES_MAX => tries += 1,
-            // The client may have missed the answer to an earlier completion.
+            // The upload is gone. The client may be retrying a completion whose response it has missed, so succeed if
+            // the object came from this upload and these parts.
             Err(error) if error.code == NO_UPLOAD => match store.find(&upload.object.name).await? {
                 Some(file) if file.upload == Some(upload.id) && file.labels.tag == Some(tag_of(chosen)) => {
                     let stored = checksum_of(&file.labels);
@@ -356,7 +360,7 @@ fn checked_sum(request: &S3Request, upload: &UploadTag, parts: &[&UploadPart]) -
 
 fn check_claim(claimed: Option<Checksum>, own: Option<&Checksum>) -> S3Result<()> {
     let Some(claimed) = claimed else { return Ok(()) };
-    // Clients may leave out the number of parts.
+    // Clients may send a composite checksum without its suffix `-N`, the number of parts.
     let has_value = |own: &Checksum| own.value == claimed.value || own.value.split('-').next() == Some(&claimed.value);
     match own.is_some_and(|own| own.algorithm == claimed.algorithm && has_value(own)) {
         true => Ok(()),

@@ -29,7 +29,8 @@ use tokio::task::JoinSet;
 const SMALL_BYTES: u64 = 64 << 10;
 /// Maximum number of attempts to read or copy an object that is being replaced.
 const TRIES_MAX: usize = 5;
-/// For a larger object, the bucket is looked up before the body is read, so that a missing bucket wastes no upload.
+/// For an object above this size, the bucket is looked up before the body is read, so that the client does not upload
+/// it all to a missing bucket.
 const CHECKED_ABOVE_BYTES: u64 = 256 << 10;
 /// Maximum number of objects in one request.
 const DELETES_MAX: usize = 1000;
@@ -125,7 +126,8 @@ fn with_file_headers(
     response
 }
 
-/// No object has tags. Clients ask before they copy a large one.
+/// Answers `GetObjectTagging` with an empty set. This server stores no S3 tags, but clients ask for them before they
+/// copy a large object.
 pub(super) async fn tagging(store: &Store, object: &Object) -> S3Result<Response> {
     store.describe(object).await.map(|_| of_xml(Xml::new("Tagging").with_all([Xml::new("TagSet")])))
 }
@@ -183,7 +185,8 @@ pub(super) fn copied(element: &'static str, etag: &str) -> Xml {
     Xml::new(element).with("LastModified", timestamp(since_1970().as_millis() as u64)).with("ETag", etag)
 }
 
-/// Copies the bytes, because the ring counts no references. A copy onto itself changes only the labels, if it can.
+/// Copies an object by reading and writing its bytes, because the ring has no reference counts for sharing them between
+/// files. A copy onto itself changes only the labels, unless it names a checksum algorithm.
 pub(super) async fn copy(store: &Store, request: &S3Request) -> S3Result<Xml> {
     let target = request.object()?;
     store.check(Right::Write, target.name.as_str())?;
@@ -198,7 +201,7 @@ pub(super) async fn copy(store: &Store, request: &S3Request) -> S3Result<Xml> {
             done => return done,
         }
     }
-    // Clients repeat a request after status 503, but not after a conflict.
+    // Clients retry after status 503, but not after 409. So a conflict in the last attempt is reported as 503.
     let aborted = |error: S3Error| if error.code == CONFLICT { S3Error::from(ClientError::Changed) } else { error };
     copy_once(store, request, &target, labels).await.map_err(aborted)
 }
@@ -280,7 +283,8 @@ async fn delete_one_of_many(store: Store, bucket: Bucket, key: String, tag: Opti
     deleted.map(drop).map_err(|error| if error.code == CONFLICT { S3Error::failed_condition() } else { error })
 }
 
-/// Deletes each object by itself, and reports each result. A failure of the ring fails the whole request.
+/// Deletes the objects independently of each other, and reports the result of each. A failure of the ring fails the
+/// whole request.
 pub(super) async fn delete_many(store: &Store, bucket: &Bucket, incoming: Incoming<'_>) -> S3Result<Response> {
     store.check_within(Right::Write, bucket)?;
     let root = incoming.xml("Delete").await?;
@@ -307,7 +311,8 @@ pub(super) async fn delete_many(store: &Store, bucket: &Bucket, incoming: Incomi
         may_go_on &= !result.as_ref().is_err_and(|error| error.status.is_server_error());
         results[at] = result;
     }
-    // Clients repeat a request that has failed, but many overlook the errors inside a success.
+    // After a server error, fail the whole request. Clients retry a failed request, but many overlook the errors listed
+    // in a response with status 200.
     if !may_go_on {
         let why = "the ring has failed, and only some objects may be deleted: repeat the request";
         return Err(S3Error { status: StatusCode::INTERNAL_SERVER_ERROR, code: "InternalError", message: why.into() });

@@ -43,7 +43,7 @@ const BODY: &str = "x-amz-decoded-content-length x-amz-sdk-checksum-algorithm x-
 const NEW_OBJECT: &str = "x-amz-meta-* x-amz-checksum-algorithm";
 const COPY: &str = "x-amz-copy-source x-amz-copy-source-if-match x-amz-copy-source-if-none-match \
     x-amz-copy-source-if-modified-since x-amz-copy-source-if-unmodified-since";
-/// No object has tags or annotations, so a copy has the same with each directive.
+/// The directives of a copy. Those for tags and annotations are accepted with any value, because no object has either.
 const DIRECTIVES: &str = "x-amz-metadata-directive x-amz-tagging-directive x-amz-object-annotation-directive";
 /// Headers that are accepted only with the given value, which is the server's normal behaviour.
 const DEFAULTS: [(&str, &str); 8] = [

@@ -26,13 +26,13 @@ const BATCH_BYTES: usize = 512 << 10;
 const BATCH_TIME: Duration = Duration::from_millis(500);
 /// A larger batch is hashed on another thread, so that it delays no other connection.
 const INLINE_BYTES_MAX: usize = 64 << 10;
-/// The time that a client may take for each byte, on average. A slower client could hold its reserved disk space for
-/// ever.
+/// The time that a client may take for each byte, on average. Without a minimum rate, a slow client could hold its
+/// reserved disk space for ever.
 const TIME_FOR_BYTE: Duration = Duration::from_millis(1);
 
 /// Decodes and checks one body, block by block.
 pub(super) struct Payload {
-    /// The announced length of the content in bytes, and how much has come.
+    /// The announced length of the content, in bytes. `taken` counts the bytes received so far.
     size: u64,
     taken: u64,
     chunks: Option<Chunks>,
@@ -123,6 +123,7 @@ impl Payload {
             }
         };
         let size = announced_size(request, chunks.is_some())?.unwrap_or(0);
+        // Refuse a request whose headers suggest `aws-chunked`, but whose `x-amz-content-sha256` does not select it.
         // Otherwise the framing would be stored as the content.
         let looks_framed =
             request.headers.get_all("content-encoding").iter().any(|it| it.to_str().is_ok_and(names_framing))
@@ -182,7 +183,8 @@ impl Payload {
             None => Some(std::mem::take(&mut input)).filter(|bytes| !bytes.is_empty()),
         } {
             self.taken += bytes.len() as u64;
-            // The node would read a further byte as the start of the labels.
+            // Never forward more than the announced size: the node would parse the excess as the labels, which follow
+            // the content.
             if self.taken > self.size {
                 return Err(S3Error::bad("IncompleteBody", format!("the body is longer than {} bytes", self.size)));
             }

@@ -28,13 +28,14 @@ const SIGNING: [&str; 9] = [
     "X-Amz-Signature",
     "X-Amz-SignedHeaders",
 ];
-/// All names below `localhost` reach this machine without any set-up.
+/// Host names that count as the server's own without configuration, because all names below `localhost` resolve to this
+/// machine.
 const ALWAYS_KNOWN: [&str; 2] = ["localhost", "s3.localhost"];
 
 /// The head of a request.
 pub(super) struct S3Request {
     pub(super) method: Method,
-    /// The path as it was sent, and decoded.
+    /// The path as it was sent. `path` is its percent-decoded form.
     pub(super) raw_path: String,
     pub(super) path: String,
     /// The bucket, if it stands in the host name.
@@ -199,7 +200,7 @@ impl Bucket {
 
     pub(super) fn object(self, key: &str) -> S3Result<Object> {
         match FileName::from_bytes(format!("{}{key}", self.0).as_bytes()) {
-            // That name would be the bucket itself.
+            // An empty key would name the file that marks the bucket.
             Ok(_) if key.is_empty() => Err(S3Error::argument("the key is empty")),
             Ok(name) => Ok(Object { bucket: self, name }),
             Err(why @ NameError::Long(_)) => Err(S3Error::bad("KeyTooLongError", format!("with {}, {why}", self.0))),

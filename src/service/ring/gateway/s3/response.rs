@@ -16,7 +16,8 @@ use tokio::time::timeout;
 pub(super) type Response = hyper::Response<ResponseBody>;
 
 const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
-/// Work that ends within this time is answered with its real status. This is longer than a node waits for a majority.
+/// How long `with_keepalive` waits before it sends status 200 and spaces. Work that ends sooner gets its real status.
+/// This is longer than a node waits for a majority.
 const STATUS_WITHIN: Duration = Duration::from_secs(10);
 /// Interval of the spaces that keep the client waiting after that.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -79,7 +80,8 @@ fn with_spaces(mut work: impl Future<Output = S3Result<Xml>> + Send + Unpin + 's
     with_xml(body.map_frame(keeping_task).boxed_unsync())
 }
 
-/// Formats milliseconds since 1970 for XML. Clients compare it with `Last-Modified`, which has whole seconds.
+/// Formats milliseconds since 1970 for XML. Rounds down to whole seconds, because clients compare the result with
+/// `Last-Modified`.
 pub(super) fn timestamp(ms: u64) -> impl Display {
     humantime::format_rfc3339_millis(time_of(ms / 1000 * 1000))
 }

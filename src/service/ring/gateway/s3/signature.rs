@@ -34,7 +34,7 @@ pub(super) struct Claim {
     /// What the signature says about the body: its SHA-256, or a word such as [`UNSIGNED`].
     pub(super) payload: String,
     signature: String,
-    /// The client has signed one of these texts.
+    /// The candidates for the string to sign, one for each form of the path. The signature must match one of them.
     texts: Vec<Vec<u8>>,
     /// The time and the scope; `None` for version 2.
     scope: Option<(String, String)>,
@@ -181,7 +181,8 @@ impl Claim {
         if now.duration_since(UNIX_EPOCH).unwrap_or_default() > Duration::from_secs(expires) {
             return Err(expired());
         }
-        // Sign all lines of these headers, because a second line would be stored too.
+        // If one of these headers is repeated, the signature must cover all its values. Otherwise an unsigned second
+        // value would be stored too.
         let [md5, kind] = ["content-md5", "content-type"].map(|name| {
             Vec::from_iter(request.headers.get_all(name).iter().map(|it| String::from_utf8_lossy(it.as_bytes())))
                 .join(",")
@@ -312,7 +313,7 @@ impl SigningKeys {
         }
     }
 
-    /// Returns the signing key that proves the claim.
+    /// Returns the signing key that the claim names, if that key has made the signature.
     pub(super) async fn signer_of(&self, claim: &Claim) -> S3Result<AccessKey> {
         let is_known = AtomicBool::new(false);
         let proves = |key: &AccessKey| {

@@ -1,4 +1,4 @@
-//! The ring, as one access key sees it.
+//! Reads and writes the ring's files on behalf of an S3 request, with the rights of its access key.
 
 use super::super::failover_read::FailoverRead;
 use super::super::node_connection::NodeConnection;
@@ -156,7 +156,8 @@ impl Store {
             let mut pieces = Vec::from_iter(line.take().into_iter().chain(content));
             if let Some(sums) = sums {
                 let labels = labels_line(&label(&sums));
-                // A small write is one packet. A node may refuse a large one before its end, and then gives the reason.
+                // Send a small last batch together with the labels, in one write. Send a large one first with `send`,
+                // which reads the node's reason if the node refuses the push before its end.
                 if pieces.iter().map(Bytes::len).sum::<usize>() > PACKET_BYTES_MAX {
                     self.send(&mut connection, &request, &std::mem::take(&mut pieces)).await?;
                 }

@@ -184,7 +184,7 @@ pub(super) async fn list(gateway: &Arc<GatewayState>, query: &str) -> HttpResult
     Ok(json(StatusCode::OK, &body))
 }
 
-/// A file as the dashboard of OuroborosFS reads it: `start` is a number.
+/// Returns a file's row in the format of the OuroborosFS dashboard, which expects `start` as a port number.
 fn legacy_row(file: &FileRow) -> Value {
     let mut row = row(file);
     if let Ok(port) = file.start.parse::<u16>() {
@@ -269,7 +269,8 @@ struct Prepared {
     /// The bytes of the body that were read already.
     buffered: Bytes,
     is_new: bool,
-    /// False if the body has no declared length, and would replace content. See [`empty_stream`].
+    /// Whether an empty body is accepted. False if the body has no declared length and would replace a file that is not
+    /// empty. See [`empty_stream`].
     may_be_empty: bool,
     connection: NodeConnection,
 }
@@ -286,7 +287,7 @@ async fn prepare(
         Some(size) => (Some(size), Bytes::new()),
         None => buffer_start(body, &gateway.limits).await?,
     };
-    // Some programs mark a folder by an empty file with its name.
+    // A name that ends in `/` is allowed only for an empty file, which some programs store as a folder marker.
     if name.as_str().ends_with('/') && size != Some(0) {
         let why = format!("'{name}' is a folder: add the file's name behind the last /");
         return Err(GatewayProblem::new(StatusCode::BAD_REQUEST, "name", why));
@@ -316,9 +317,10 @@ fn empty_stream() -> ClientError {
     ClientError::Local(format!("{why}: to empty the file, send Content-Length: 0 or X-File-Size: 0"))
 }
 
-/// Returns the headers that a download will get again. Refuses the upload if one of them cannot be kept exactly.
+/// Returns the headers to store with the file, which each download then returns. Refuses the upload if one of them
+/// cannot be kept exactly.
 fn kept_headers(headers: &HeaderMap) -> Result<Labels, GatewayProblem> {
-    // curl and other clients send this type for any body, if the user has named none.
+    // curl and other clients send this content type by default. It says nothing about the file, so it is not stored.
     let is_given = |value: &HeaderValue| value != "application/x-www-form-urlencoded";
     // Any `Content-Encoding` that would change the bytes has been refused before, so that header need not be stored.
     let is_kept = |name: &str| {
@@ -347,8 +349,8 @@ fn check_plain(headers: &HeaderMap) -> Result<(), GatewayProblem> {
 
 /// Returns the body length, if the client declared it.
 fn declared(headers: &HeaderMap, body: &Body) -> Result<Option<u64>, GatewayProblem> {
-    // By HTTP's rules such a request has no body. Its client may have sent one anyway, and would then store an empty
-    // file.
+    // In HTTP, a request without `Content-Length` and `Transfer-Encoding` has no body. Its client may have sent one
+    // anyway, and would then store an empty file. So require one of them, or `X-File-Size`.
     if !["content-length", "transfer-encoding", "x-file-size"].iter().any(|name| headers.contains_key(*name)) {
         let why = "send Content-Length, also for an empty file, or a chunked body";
         return Err(GatewayProblem::new(StatusCode::LENGTH_REQUIRED, "size", why));
@@ -372,7 +374,8 @@ fn declared(headers: &HeaderMap, body: &Body) -> Result<Option<u64>, GatewayProb
     }
 }
 
-/// Reads the start of a body without a declared length. Also returns the length, if the body ends soon.
+/// Reads the start of a body without a declared length. Also returns the length, if the body ends within `BUFFER_TIME`
+/// and `unsized_body_bytes`.
 async fn buffer_start(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, Bytes), ClientError> {
     let (mut held, until) = (BytesMut::new(), Instant::now() + BUFFER_TIME);
     while held.len() <= limits.unsized_body_bytes

@@ -100,7 +100,8 @@ async fn respond(mut request: Request<Body>, client: &Client, gateway: &Arc<Gate
         Some(_) if origins::is_preflight(&request) => origins::preflight(request.headers()),
         _ => {
             if page.is_some() {
-                // The access check would refuse a request with these headers.
+                // The origin is allowed. Remove the headers that mark a browser request, because the access check of a
+                // gateway without a token refuses them.
                 request.headers_mut().remove("origin");
                 request.headers_mut().remove("sec-fetch-site");
             }
@@ -238,7 +239,7 @@ fn health(map: &Netmap) -> HttpResult {
     Ok(json(if alive > 0 { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, &counts))
 }
 
-/// Serves a request with an access key. The gateway only passes the key on; the nodes check it and its rights.
+/// Serves a request with an access key. The gateway only forwards the key; the nodes check it and its rights.
 async fn route_with_key(
     request: Request<Body>,
     key: &str,
@@ -246,7 +247,8 @@ async fn route_with_key(
     gateway: &GatewayState,
 ) -> HttpResult {
     let keyed = gateway.with_key(key).ok_or(AccessError::WrongKey)?;
-    // Some routes answer without a node, and a push must not be read before its key is known to be valid.
+    // Have a node check the key first: some routes never contact a node, and the body of a push must not be read before
+    // the key is known to be valid.
     match keyed.nodes.check_key().await {
         Ok(()) => {}
         Err(ClientError::Denied(_)) => return Err(AccessError::WrongKey.into()),

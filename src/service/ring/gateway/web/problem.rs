@@ -38,7 +38,8 @@ impl GatewayProblem {
     pub(super) fn of_key(self) -> Self {
         match self.code {
             "auth" => GatewayProblem { status: StatusCode::FORBIDDEN, code: "forbidden", ..self },
-            // The key was removed before a later connection of this request.
+            // The key passed the first check, but was removed before this request opened a further connection to a
+            // node.
             "unavailable" if Cause::AccessKeyUnknown.is_in(&self.message) => AccessError::WrongKey.into(),
             _ => self,
         }
