@@ -1,6 +1,6 @@
 //! Which clients may use a service through the node's port.
 //!
-//! A token holds for every client, also for those on the same machine.
+//! If a token is set, every client must send it, even one on the same machine.
 
 use crate::base::access_key::is_same_secret;
 use std::fmt;

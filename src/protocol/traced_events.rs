@@ -19,7 +19,8 @@ pub fn record(event: &AnyEvent) -> TraceEvent {
     if let Some(AckStalled { incarnation, holding }) = event.get() {
         return TraceEvent::HoldingBack { peer: *incarnation, holding: *holding };
     }
-    // The checks need each reason for a vote, and older programs must be able to read the record.
+    // The trace checks need every reason for a vote to exclude. Older programs must be able to read the trace, so
+    // record `NeverMet` as the existing variant `HoldingBack`.
     if let Some(NeverMet(peer)) = event.get() {
         return TraceEvent::HoldingBack { peer: *peer, holding: true };
     }

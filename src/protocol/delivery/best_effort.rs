@@ -54,7 +54,8 @@ impl InFlightBatch {
 struct InFlight {
     /// The bytes on the data lane.
     sent: u64,
-    /// The bytes on the control lane. They can overtake a batch, and an acknowledgement does not name its lane.
+    /// The bytes sent on the control lane. They can overtake a batch, and an acknowledgement does not name its lane. So
+    /// a batch counts as acknowledged only when `acked` covers these bytes too.
     sent_urgently: u64,
     acked: u64,
     /// For each batch in flight: the value of `sent` after the batch, and the batch's number.
@@ -81,7 +82,7 @@ impl BestEffort {
         self.incarnations.entry(incarnation).or_default();
     }
 
-    /// See [`LateVoters::new`].
+    /// Starts to keep broadcasts for the `missing` voters that have not connected yet: see [`LateVoters::new`].
     pub(super) fn await_voters(&mut self, missing: usize, room_bytes: u64) {
         self.late = LateVoters::new(missing, room_bytes);
     }
@@ -105,7 +106,8 @@ impl BestEffort {
         message: &Message,
         cx: &mut Context<'_, C>,
     ) {
-        // A steady flow of urgent bytes would keep the last batch from ever counting as acknowledged.
+        // Use the data lane if the link's bytes are counted. A batch waits for all bytes on the control lane (see
+        // `sent_urgently`), so a steady flow there would keep the last batch from ever counting as acknowledged.
         let lane = if self.incarnations.contains_key(&source) { Lane::Data } else { Lane::Control };
         self.count_sent(source, cx.send(To::Incarnation(source), lane, message));
     }
@@ -221,7 +223,7 @@ impl BestEffort {
         self.credit(me, owed, hold, receipts);
     }
 
-    /// Asks a peer to pause or to resume, unless it was asked for that last.
+    /// Asks a peer to pause or to resume, unless that would repeat the previous request.
     pub(super) fn ask_to_pause<C: NetComponent<Message = Message>>(
         &mut self,
         peer: Incarnation,
@@ -348,7 +350,7 @@ pub(super) struct LateVoters {
 }
 
 impl LateVoters {
-    /// Keeps batches up to `room_bytes`, and one more, until `missing` voters are met.
+    /// Keeps batches until `missing` voters have connected. The batch that uses up `room_bytes` is the last one kept.
     pub(super) fn new(missing: usize, room_bytes: u64) -> Self {
         LateVoters { missing, room_bytes, ..LateVoters::default() }
     }

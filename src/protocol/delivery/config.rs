@@ -90,7 +90,7 @@ impl Config {
 #[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Mutant {
-    /// Neither relays nor asks for what is missing (= best effort).
+    /// A node neither relays nor pulls missing batches, as in best effort.
     NoRelayNoPull,
     /// Uniform delivers at the first copy.
     DeliverFirstCopy,
@@ -112,7 +112,8 @@ pub enum Mutant {
     CountAcrossLists,
     /// Causal order compares the total number of delivered batches, instead of a count for each origin.
     LamportForVectors,
-    /// An observer takes a sync source's end of an origin for its own, although it has received more.
+    /// An observer adopts the last batch number that a sync source reports for an origin, although it has received
+    /// later batches.
     TrustFeedEnd,
     /// A batch is acknowledged before its causes have arrived, and is delivered if they are lost.
     LostCauseSkipped,
@@ -124,13 +125,15 @@ pub enum Mutant {
     AwaitsReleased,
     /// Beyond 16 origins for each voter, a node ignores new ones and goes on.
     DropsOrigins,
-    /// A vector leaves out older retired origins, although a voter may still hold their batches back.
+    /// A batch's dependency vector leaves out older retired origins, although a voter may still hold their batches
+    /// back.
     OldCausesUnnamed,
     /// After eight later incarnations, all batches of a retired origin count as delivered.
     ForgetsEnds,
     /// A node skips what one peer has released, although a silent peer keeps it.
     SkipsInSilence,
-    /// A vector leaves out the origins that all running voters have retired, although another voter may keep them.
+    /// A batch's dependency vector leaves out the origins that all running voters have retired, although another voter
+    /// may keep them.
     AbsentHoldsNothing,
     /// A paused voter skips what a restarted origin has released without it.
     TrustsRestartedOrigin,

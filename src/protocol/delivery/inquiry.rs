@@ -9,11 +9,12 @@ use crate::protocol::ordering::dependencies::Dependencies;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-/// Origins of one node that are named only because a voter is away. Each adds about 6 bytes to a batch.
-/// Unit tests get a limit that they reach quickly.
+/// Maximum number of retired origins per node that dependency vectors still name only because an absent voter has not
+/// answered. Each adds about 6 bytes to a batch. Unit tests get a limit that they reach quickly.
 pub(super) const UNPROVEN_MAX: usize = if cfg!(test) { 16 } else { 256 };
 
-/// The version of this node's voter set, and the connected voters with the versions of theirs.
+/// The recipients of a question: the version of this node's voter set, and each connected voter with the version of the
+/// set that it uses.
 pub(super) type AskedVoters = (u64, Vec<(Incarnation, u64)>);
 
 /// The next batch of an origin, which this node lacks and a peer has released.
@@ -61,8 +62,8 @@ impl<T: PartialEq> Inquiry<T> {
         self.is_overdue
     }
 
-    /// Returns the round in which the same voters were asked about all that is `missing`. Voters drop questions and
-    /// answers around a switch of sets, so each switch needs a new round.
+    /// Returns the last round, if it went to `asked_voters` and covered everything in `missing`. Voters drop questions
+    /// and answers while they switch voter sets, so each switch needs a new round.
     pub(super) fn round_for(&self, missing: &[T], asked_voters: &AskedVoters) -> Option<u32> {
         (self.asked == *asked_voters && self.is_about(missing)).then_some(self.round)
     }
@@ -70,12 +71,14 @@ impl<T: PartialEq> Inquiry<T> {
 
 /// Causal order: the retired origins that broadcasts must still name.
 ///
-/// An origin retires when all voters *store* its batches, and a vector names only the last retired origins of each node.
-/// But a voter may still hold such a batch back, or pass it to a restarted voter. Either could then deliver a later one
-/// first. So this node goes on naming an older origin, until no voter lists it in its answer to a numbered round.
+/// An origin retires when all voters *store* its batches, and a dependency vector normally names only the last retired
+/// origins of each node. But a voter may still hold back a batch of an older origin, or pass it to a restarted voter.
+/// Without the dependency, either voter could deliver a causally later batch first. So this node keeps naming the older
+/// origin until no voter lists it in its answer to a numbered round.
 ///
-/// That takes *every* voter. One that seems to have ended may run again behind a partition, and keep the batches there.
-/// A voter can stay away for months, so the oldest names then give way to one [floor](FLOOR) for each node.
+/// *Every* voter must answer, because a voter that seems to have ended may run again behind a partition, and keep the
+/// batches there. A voter can stay away for months. To bound the vector, the oldest origins of each node are then
+/// replaced by one [floor](FLOOR), an entry that stands for an incarnation and all earlier ones.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct OldCauses {
     counts: BTreeMap<Incarnation, u64>,
@@ -129,7 +132,7 @@ impl OldCauses {
         self.unlisted_floors = self.floors.values().copied().collect();
     }
 
-    /// A voter has not retired `origin` yet.
+    /// Records that a voter still lists `origin`, so it has not retired that origin yet.
     pub(super) fn listed(&mut self, origin: Incarnation) {
         self.unlisted.remove(&origin);
         self.unlisted_floors.retain(|floor| floor.node != origin.node || *floor < origin);
@@ -141,7 +144,8 @@ impl OldCauses {
         self.floors.retain(|_, floor| !self.unlisted_floors.remove(floor));
     }
 
-    /// All running voters have answered, but another one is away.
+    /// Handles a round that all running voters have answered while another voter is away: replaces the oldest origins
+    /// beyond `UNPROVEN_MAX` with a floor.
     pub(super) fn most_answered(&mut self) {
         for node in BTreeSet::from_iter(self.counts.keys().map(|origin| origin.node)) {
             let named = self.counts.range(incarnations_of(node)).rev().map(|(origin, _)| *origin);

@@ -19,17 +19,18 @@ use crate::component::{Context, Lane, NetComponent, PeerRole, To};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Size of the queue for one observer, in windows, beside its largest batch if that exceeds a window. Above this size, the
-/// oldest batches are dropped.
+/// Capacity of the queue for one observer, in windows. If the largest batch exceeds a window, its size is added. Above
+/// this capacity, the oldest batches are dropped.
 const QUEUED_WINDOWS: u64 = 10;
 
-/// Most queued ends and skips for one observer. Above this number, all batches are dropped, and the other items are sent.
+/// Maximum number of queued `End` and `Skip` items for one observer. If there are more while its window is full, all
+/// queued batches are dropped, and the other items are sent regardless of the window.
 pub(super) const QUEUED_NOTICES: usize = 1024;
 
 /// The body of a `FeedStart` that stands for dropped batches. Observers before version 0.3.0 ignore the body.
 const DROPPED: &[u8] = &[1];
 
-/// Returns why the batches up to the numbers of a `FeedStart` with this body do not come.
+/// A `FeedStart` makes the observer skip batches. Returns the reason for that gap, which the message's `body` encodes.
 pub(super) fn gap_reason(body: &[u8]) -> GapReason {
     if body == DROPPED { GapReason::TooSlow } else { GapReason::BeforeThisIncarnation }
 }

@@ -20,7 +20,7 @@ pub(super) const EARLY_MAX: u64 = 4096;
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct BatchPull {
     pub(super) whom: Incarnation,
-    /// For how many further repair rounds without progress the answer may just be slow.
+    /// How many more repair rounds without progress this node waits for the answer, which may just be slow.
     pub(super) patience: u8,
     /// Set for an empty pull. The answer to it shows whether missing batches were lost, or were only slow on the
     /// origin's link.

@@ -45,7 +45,8 @@ impl DeliveryProgress {
         counts.released_bytes += bytes;
     }
 
-    /// Messages `first ..` failed; `delivered` and `stable` stay cumulative.
+    /// Records that `messages` messages have failed, starting at number `first`. They also count as `delivered` and
+    /// `stable`, because these counts are cumulative.
     pub(crate) fn failed(
         &mut self,
         (channel, target): (Kind, Target),

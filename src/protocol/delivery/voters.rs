@@ -85,7 +85,7 @@ pub(super) struct LastState {
     pub(super) list: u64,
     /// Version of the last voter set under which the sender joined; 0 for a new incarnation.
     pub(super) joined: u64,
-    /// The last cold start round that the sender answered.
+    /// The highest round that the sender has answered, of a cold start or of an inquiry.
     pub(super) round: u32,
     /// Whether the sender knows of its removal. It stores no further batch, and its log provides no further set.
     pub(super) has_left: bool,
@@ -255,7 +255,7 @@ impl VoterTable {
         })
     }
 
-    /// Returns the voters that a question would reach now.
+    /// Returns the voters that an inquiry (see `inquiry.rs`) would reach now, with the versions of their voter sets.
     pub(super) fn asked_voters(&self) -> AskedVoters {
         // A voter that has not sent its state may have had no set yet, and drops questions then.
         let list = |voter: &VoterState| voter.last_state.as_ref().map_or(0, |_| voter.announced_set.list);
@@ -361,7 +361,8 @@ pub(super) struct JoinState {
     pub(super) joined_version: u64,
     /// Whether the cold start timeout for missing reports has expired.
     pub(super) waited: bool,
-    /// The round of the cold start. `asked` lists the voters that reported "new" before this round.
+    /// The last round in which this node asked for the voters' states, for a cold start or an inquiry. `asked` lists
+    /// the voters that reported "new" before the last round of a cold start.
     pub(super) round: u32,
     pub(super) asked: BTreeSet<Incarnation>,
     /// Whether a majority, including this node, was new at the same moment.

@@ -44,7 +44,7 @@ pub enum Timer {
     Beacon,
     /// The leader's lease ends.
     Lease,
-    /// Reads the epoch file or the map again.
+    /// Reads the epoch file or the leader key again: to retry after a failure, or to renew the leader's lease.
     Again,
     /// The log has been without a leader for too long.
     CutOff,
@@ -60,8 +60,9 @@ struct Leadership {
     since: Time,
     /// The leader has said that it cannot work.
     has_resigned: bool,
-    /// Safe mode: a program has deleted or overwritten the key that named this leader. Textbook mode: a higher epoch has
-    /// a leader, but cannot be written.
+    /// Whether this leadership is void although no successor is followed yet. Safe mode: a program has deleted or
+    /// overwritten the key that named this leader. Textbook mode: another node leads in a higher epoch, but this node
+    /// has failed to write that epoch to its disk.
     is_revoked: bool,
 }
 
@@ -134,7 +135,7 @@ impl Election {
         }
     }
 
-    /// Shows the leader in `view`, too.
+    /// Makes the election keep `view` up to date, so that the program's threads can read the present leader.
     #[must_use]
     pub fn shown_in(self, view: LeaderView) -> Self {
         Election { view: NotCompared(view), ..self }
@@ -631,8 +632,8 @@ impl Election {
                 // If this node leads, its announcement makes the sender step down.
                 return self.announce(To::Incarnation(from), Lane::Control, cx);
             }
-            // A claim of this node that follows a failed write will probably fail, too. So the sender need not raise
-            // its epoch above that claim.
+            // `Outdated` makes the sender raise its epoch above `highest`. That is needless if `highest` is this node's
+            // own unwritten claim after a failed write, because that claim will probably fail, too.
             let is_doomed = |epoch: &Epoch| self.epoch_file.has_failed() && Some(*epoch) > self.epoch_file.written();
             if let Some(epoch) = highest.filter(|it| !(self.is_safe() || it.leader == self.me.node && is_doomed(it))) {
                 cx.send(To::Incarnation(from), Lane::Control, &Message::Outdated { epoch });
@@ -673,7 +674,8 @@ impl Election {
         }
     }
 
-    /// Compares the leader's present load, or its name, with this node's.
+    /// For pre-emption: compares this node with the leader, by id or by load, and schedules a challenge if one is due.
+    /// `leaders` is the leader's load score.
     fn compare_with_leader(&mut self, leaders: Option<u16>, cx: Cx<'_, '_>) {
         let Some(known) = self.known.filter(|_| self.config.pre_emption && self.may_stand()) else { return };
         let is_better = match self.config.by {

@@ -52,7 +52,7 @@ pub struct Config {
     /// Minimum time as leader before pre-emption, and between two challenges by the same node. In safe mode, a replaced
     /// leader also waits so long before it runs against a successor that it cannot reach. Default: 60 s.
     pub tenure: Duration,
-    /// How long an advantage by load must last: 30 s.
+    /// How long a node's load must stay better than the leader's before the node may pre-empt it. Default: 30 s.
     pub sustained: Duration,
     /// Publishes [`ElectionRank`](super::ElectionRank), for checkers.
     #[doc(hidden)]
@@ -115,9 +115,9 @@ impl Config {
 #[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
 pub enum Mutant {
-    /// A winner leads in the last epoch's number.
+    /// A winner reuses the number of the previous epoch.
     EpochReused,
-    /// Any Coordinator is believed.
+    /// A node accepts a `Coordinator` message with an outdated epoch.
     OldCoordinatorAccepted,
     /// A node's rank changes during an election.
     ScoreNotFrozen,

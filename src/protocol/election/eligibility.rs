@@ -40,7 +40,7 @@ impl Eligibility {
         self.members.as_ref().map_or(peer.role == PeerRole::Voter, |members| members.contains(&peer.incarnation.node))
     }
 
-    /// Returns whether the log is known to lack this node.
+    /// Returns whether `node` is known not to be a member of the log.
     pub(super) fn is_outside(&self, node: NodeId) -> bool {
         self.members.as_ref().is_some_and(|members| !members.contains(&node))
     }

@@ -64,7 +64,7 @@ impl EpochFile {
         self.highest().max(self.used_earlier)
     }
 
-    /// The highest number that is written or being written.
+    /// The highest epoch number that is written, is being written, or has failed to be written.
     pub(super) fn highest(&self) -> u64 {
         self.written.max(self.adopting()).map_or(0, |epoch| epoch.number).max(self.used)
     }
@@ -90,8 +90,8 @@ impl EpochFile {
         self.written = Some(NONE);
     }
 
-    /// Writes `epoch`, or queues it behind the running write. Returns `true` if nothing needs to be written, because the
-    /// epoch is durable already and has another leader than this incarnation.
+    /// Writes `epoch`, or queues it behind the running write. Returns `true` if nothing needs to be written, because
+    /// the epoch is already durable and its leader is not this incarnation.
     pub(super) fn write<C: NetComponent>(
         &mut self,
         epoch: Epoch,

@@ -57,9 +57,10 @@ impl Event for LeaderElected {
     const RETAINED: bool = true;
 }
 
-/// This node no longer sees the leader of this epoch: the leader is suspected, has ended,
-/// or (on the leader's own node) is replaced or its lease has expired. If the leader is still active,
-/// [`LeaderElected`] follows again. [`Running::leader`](crate::Running::leader) returns the present state.
+/// This node no longer sees the leader of this epoch: the leader is suspected, has ended or resigned, has lost its key
+/// or its membership in the log (safe mode), or (on the leader's own node) is replaced or its lease has expired. If the
+/// leader is still active, [`LeaderElected`] follows again. [`Running::leader`](crate::Running::leader) returns the
+/// present state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LeaderLost {
     /// The former leader's epoch.

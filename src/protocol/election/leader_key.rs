@@ -194,7 +194,8 @@ fn get(
 /// Returns the incarnation that a claim has written as `value`, or `None` for a program's own value.
 ///
 /// A claim is two varints, and many short values decode as such by chance. So a value that names no member of the log
-/// counts only if it is long and is no text. The hash of a name or a start time makes a real claim look like that.
+/// counts as a claim only if it is long and is not valid UTF-8. A real claim looks like that, because it contains the
+/// hash of a name or a start time.
 fn claimant(value: &[u8], eligibility: &Eligibility) -> Option<Incarnation> {
     let incarnation: Incarnation = postcard::from_bytes(value).ok()?;
     let is_exact = postcard::to_vec(&incarnation).is_ok_and(|again| again == value);

@@ -5,7 +5,8 @@ use super::leader::LeaderElected;
 use super::rank::Rank;
 use serde::{Deserialize, Serialize};
 
-/// Messages of the election; see [the module](super) for their sequence. Each message names an epoch.
+/// Messages of the election; see [the module](super) for their sequence. Each message carries an epoch or an election
+/// number.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum Message {
     /// The sender is a candidate and asks better nodes to answer.

@@ -38,8 +38,8 @@
 //! a clock is set back.
 //! A single leader is guaranteed only while the network is stable: free of partitions and false suspicions.
 //!
-//! The log counts on its own. So after a change to safe mode, a fence of the textbook mode rejects all commands: stop all
-//! nodes, and start with new fences.
+//! The epochs of safe mode are log indexes, which do not continue the much higher numbers of textbook mode. So after a
+//! change to safe mode, a fence from textbook mode rejects all commands: stop all nodes, and start with new fences.
 //!
 //! In a stable network, all voters and learners know the same running leader within three times
 //! [`Config::timeout`]. An observer may know none.

@@ -5,14 +5,15 @@ use crate::component::Peer;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
-/// [`Rank::bucket`] in an election by id. Without it, version 0.3.0 would compare the hashes of the names.
+/// The value of [`Rank::bucket`] in an election by id, if the node's id is the hash of its name. It tells peers of
+/// version 0.3.0 to compare the names; without it, they would compare the hashes.
 const BY_NAME: u8 = 1;
 
 /// A node's place in one election.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub struct Rank {
-    /// By load: the bucket of the node's load score, or `None` if the node is no candidate. By id:
-    /// the rule by which the node compares candidates.
+    /// By load: the bucket of the node's load score, or `None` if the node is no candidate. By id: `Some(1)` if the
+    /// node is ranked by its name, or `None` if its id was set in the builder.
     pub bucket: Option<u8>,
     /// The node's id.
     pub id: NodeId,

@@ -13,11 +13,12 @@ use crate::component::SLOW_HEARTBEAT;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// For this time, a node repeats a change of the rate, because heartbeats can be lost. A slow heartbeat may also be
-/// this late.
+/// Heartbeats can be lost, so a node keeps the full rate for this long after both sides have agreed on the slow rate,
+/// and withholds its offer for this long after a doubt. A slow heartbeat may also be this late.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The body of a heartbeat, unless it is the default. Earlier releases ignore the body, and so keep the full pace.
+/// The body of a heartbeat. A note with default values is sent as an empty body. Earlier releases ignore the body, and
+/// so keep the full pace.
 #[derive(Serialize, Deserialize, Default, PartialEq)]
 pub(super) struct Note {
     /// The sender offers the slow rate. It applies once both sides offer it.
@@ -49,7 +50,7 @@ impl Pace {
         self.peer_offers = note.offers;
     }
 
-    /// Asks for the full pace for a while.
+    /// Withdraws this node's offer of the slow rate for `GRACE`, because the peer may have failed.
     pub(super) fn doubt(&mut self, now: Time) {
         self.doubted_until = now + GRACE;
     }

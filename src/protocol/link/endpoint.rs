@@ -31,7 +31,8 @@ pub struct Link {
     is_lossless: bool,
     outgoing: [SendLane; 3],
     incoming: [ReceiveLane; 3],
-    /// Not compared, because it only affects the order in which the lanes write.
+    /// The bytes that each lane may still write in its turn. Not compared, because they only affect the order in which
+    /// the lanes write.
     turns: NotCompared<[usize; 3]>,
     probes: VecDeque<(Kind, Bytes)>,
     /// Not compared, because the counters are only for monitoring.
@@ -60,7 +61,7 @@ impl Link {
         }
     }
 
-    /// The same with a planted bug.
+    /// Creates a link with a planted bug.
     #[cfg(feature = "lab")]
     pub fn mutant(config: Config, mutant: super::Mutant) -> Self {
         Link { mutant: Some(mutant), ..Link::new(config) }
@@ -268,8 +269,8 @@ impl Link {
         acks.chain(self.outgoing.iter().filter_map(SendLane::resend_at).filter(|_| !self.is_lossless)).min()
     }
 
-    /// Lets time pass: lanes that were not acknowledged in time go back to
-    /// their first unacknowledged block. True if there is something to write.
+    /// Schedules a resend on each lane whose acknowledgement is overdue, unless sessions are lossless. Returns whether
+    /// there is something to write.
     pub fn tick(&mut self, now: Time) -> bool {
         if self.epoch.is_none() {
             return false;
@@ -351,8 +352,7 @@ impl SendLane {
         }
     }
 
-    /// The next block in order: its number, component and bytes; whether it
-    /// was written before.
+    /// Marks the next block as in flight. Returns its number, its component, its bytes, and whether it is a resend.
     pub(super) fn next(&mut self, now: Time, resend_after: Duration) -> Option<(u64, Kind, Bytes, bool)> {
         let next = self.queue.get(self.in_flight)?;
         self.in_flight += 1;

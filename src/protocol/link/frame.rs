@@ -4,8 +4,8 @@
 //! 0       1       2               10              18          22         26
 //! | what  | lane  | seq           | ack           | component | bytes    | block...
 //! ```
-//! Numbers are little-endian. This file and [`crate::base::envelope`] are the only
-//! places that know byte layouts.
+//! Numbers are little-endian. This file defines the layout of the header, and [`crate::base::envelope`] that of a
+//! user's message inside a block.
 
 use crate::base::id::Kind;
 use crate::component::Lane;
@@ -53,7 +53,7 @@ pub enum Malformed {
     /// There is no such lane.
     #[error("there is no lane {0}")]
     Lane(u8),
-    /// Longer than both sides agreed.
+    /// The block exceeds the agreed limit, or a frame that carries no block declares a length.
     #[error("a frame of {bytes} bytes is over the limit of {max}")]
     TooLong {
         /// Declared length.

@@ -91,11 +91,11 @@ pub enum SessionKind {
 pub enum Mutant {
     /// A repeated block is delivered again.
     DedupeDropped,
-    /// A new incarnation goes on with the old one's numbers and queue.
+    /// When the peer restarts, the link keeps the old incarnation's sequence numbers and queue.
     IncarnationForgotten,
     /// A block is delivered before its predecessors.
     EarlyTaken,
-    /// Frames of sessions that are over are taken, also of an earlier incarnation.
+    /// The link accepts frames of ended sessions, even those of an earlier incarnation.
     EarlierIncarnationHeard,
 }
 

@@ -27,7 +27,8 @@
 //!   ceil(n/2) joined voters. One of them holds the claim, and passes it on in its greeting. This case assumes
 //!   that the greeting is not lost while the state for the join, sent at the same time on the same lane, arrives.
 //!
-//! The price: while a claimant is unreachable, its targets are no witnesses. It may have excluded them.
+//! This safety costs availability: while a claimant is unreachable, its targets cannot be witnesses, because the
+//! claimant may already have excluded them.
 
 use super::ended_set::EndedSet;
 use super::message::{Claim, ClaimReport};
@@ -49,7 +50,8 @@ pub(super) struct Claims {
 struct PeerClaims {
     received: ClaimReport,
     sent: ClaimReport,
-    /// What the peer has reported as at risk ever since its greeting. The claims may be older than this node.
+    /// The targets that the peer listed as at risk in its greeting and in every report since. Their claims may date
+    /// from before this incarnation started, so this node holds them too.
     inherited: Vec<Incarnation>,
 }
 
@@ -163,8 +165,8 @@ impl Claims {
         Vec::new()
     }
 
-    /// Returns the report for the peer `to`, if it differs from the last one. So a calm cluster sends no reports.
-    /// `greeting` marks the first chance to report to this peer.
+    /// Returns the report for the peer `to`, if it differs from the last one sent. So a cluster without claims sends no
+    /// reports. `greeting` is true if this node has just met the peer.
     pub(super) fn report(&mut self, to: Incarnation, joined: bool, greeting: bool) -> Option<ClaimReport> {
         let at_risk = self.at_risk().incarnations();
         let claim = if self.own.targets.is_empty() { Claim::default() } else { self.own.clone() };

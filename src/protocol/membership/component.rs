@@ -42,7 +42,8 @@ pub struct Membership {
     /// The incarnations that this node voted to exclude in its latest message.
     own_votes: BTreeSet<Incarnation>,
     version: u64,
-    /// Ticks for which a withdrawal is still repeated.
+    /// Votes can be lost. So after this node has withdrawn its last vote, it repeats the empty list for this many more
+    /// ticks.
     withdrawing: u32,
     claims: Claims,
     /// The delivery components of this node that have not joined yet.
@@ -91,7 +92,7 @@ impl Membership {
         }
     }
 
-    /// The same with a planted bug.
+    /// Creates the component with a planted bug.
     #[cfg(feature = "lab")]
     pub fn mutant(config: Config, mutant: Mutant) -> Self {
         Membership { mutant: Some(mutant), ..Membership::new(config) }
@@ -212,7 +213,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Returns the ended set for peers that have not asked for it.
+    /// Returns the ended incarnations that this node announces on its own initiative, rather than in reply to a vote.
     fn ends_to_tell(&self, members: &Members) -> Vec<Incarnation> {
         let mut ended = self.ended.incarnations();
         // Leave out the ends of voters that have returned since. With configured voters, a new peer would hear only of
@@ -312,7 +313,8 @@ impl Membership {
         if self.is_voter() || self.voter_set.is_some() {
             self.end_observers(cx);
         }
-        // A configured node has no sync source: it waits for its first voter set, or has lost its vote.
+        // Only observers have a sync source. A node that is configured as a voter but does not vote is no observer: it
+        // waits for its first voter set, or has lost its vote.
         if !self.is_voter() && !configured {
             return self.check_sync_source(now, cx.members());
         }
@@ -436,7 +438,8 @@ impl Membership {
         }
     }
 
-    /// A voter that has not joined still counts as failed.
+    /// Returns whether this node may confirm claims. A voter that has not joined may not, because it still counts as
+    /// failed.
     fn may_witness(&self) -> bool {
         self.is_voter() && (self.joining.is_empty() || planted!(self.mutant, UnjoinedWitness))
     }
@@ -445,8 +448,8 @@ impl Membership {
         planted!(matches!(self.mutant, Some(Mutant::OneOpinionEnds | Mutant::VotesEndAtOnce)))
     }
 
-    /// Excludes overdue observers and joining nodes without a vote. This is safe, because no majority
-    /// counts on them.
+    /// Excludes overdue observers and joining nodes locally, without asking the voters. This is safe, because no
+    /// majority counts on them.
     fn end_observers(&self, cx: &mut Context<'_, Self>) {
         let members = cx.members();
         let now = cx.now();

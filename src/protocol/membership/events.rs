@@ -115,8 +115,9 @@ impl Event for VoterSet {
 
 /// The nodes that take part in broadcasts, according to the replicated log. The last event is retained.
 ///
-/// These sets form a sequence of their own. A node keeps its entry when it gains or loses its vote. At cluster level 1,
-/// the sets are those of [`VoterSet`], because the releases of that level know no others.
+/// Member sets have their own sequence of versions, separate from that of the voter sets. A node keeps its entry when
+/// it gains or loses its vote. At cluster level 1, the sets are those of [`VoterSet`], because the releases of that
+/// level know no others.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct MemberSet {
     /// Index of the log entry that created this set. Later sets have higher versions.
@@ -167,8 +168,9 @@ impl Event for NeverMet {
     const NAME: &'static str = "never_met";
 }
 
-/// A delivery component stores more than its limit, because `incarnation` does not acknowledge.
-/// Counts as a peer fault while `holding` is true. The latest event for each node is retained.
+/// A delivery component waits for `incarnation`: either its missing acknowledgements keep more than the limit stored,
+/// or it is a voter that only other nodes have met. Counts as a peer fault while `holding` is true. The latest event
+/// for each node is retained.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct AckStalled {
     /// The peer whose acknowledgements are missing.

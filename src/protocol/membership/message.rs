@@ -32,7 +32,7 @@ pub enum MembershipMessage {
 /// A voter's intention to exclude `targets`: see [`super::claims`]. Without targets, there is no claim.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Claim {
-    /// Increases with every question, across all claims of an incarnation.
+    /// The number of the round. It increases with every round, across all claims of an incarnation.
     pub(super) round: u64,
     /// Whether the first round is over, so that the claim can succeed at any moment.
     pub(super) confirming: bool,

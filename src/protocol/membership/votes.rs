@@ -63,7 +63,8 @@ impl PeerFaults {
         })
     }
 
-    /// Returns `None` if a later incarnation has a fault.
+    /// Returns the entry of `incarnation`, and creates it if necessary. Returns `None` if a later incarnation of the
+    /// same node has a fault.
     fn of(&mut self, incarnation: Incarnation) -> Option<&mut PeerFault> {
         let fresh = || PeerFault { incarnation, suspected: None, holding_back: None };
         let fault = self.held.entry(incarnation.node).or_insert_with(fresh);

@@ -20,10 +20,12 @@ const CLOSED_KEPT: usize = 8;
 /// Maximum number of retired incarnations per node in the dependencies. Only incarnations with broadcasts count.
 const CLOSED_NAMED: usize = 2;
 
-/// The count of an entry that stands for its incarnation and all earlier ones of the same node. The sender has retired
-/// them and no longer names them. A receiver first delivers the batches that it knows of them, and none later.
+/// The count that marks a dependency entry as a *floor*. A floor stands for its incarnation and all earlier ones of the
+/// same node, which the sender has retired and no longer names one by one. A receiver first delivers all batches of
+/// these incarnations that it knows of, and delivers none of theirs afterwards.
 pub(crate) const FLOOR: u64 = 0;
-/// Ends remembered per node. The limit exceeds the number of origins that can retire at once.
+/// Number of retired origins per node whose last batch number is remembered. The limit exceeds the number of origins
+/// that can retire at once.
 pub(crate) const OLDER_ENDS_KEPT: usize = 8192;
 
 /// The batches of `origin` wait until `count` batches of `cause` are delivered.
@@ -130,7 +132,8 @@ impl Causal {
         self.release(ready);
     }
 
-    /// Returns whether effects of the batches of `origin` may be delivered already, so that these come too late.
+    /// Returns whether this node has passed a floor that covers `origin`. Batches that depend on `origin` may then be
+    /// delivered already, so further batches of `origin` come too late.
     pub(crate) fn has_passed(&self, origin: Incarnation) -> bool {
         self.floors.get(&origin.node).is_some_and(|floor| origin.number <= *floor)
     }

@@ -43,7 +43,7 @@ struct CountedCopy {
 /// The wanted number of copies of a file, and the nodes of each part.
 type Placement = (usize, Vec<Vec<NodeId>>);
 
-/// A copy that its node lists: the second of its last check since 1970, or [`NEVER`].
+/// When a stored copy was last checked, in seconds since 1970, or [`NEVER`].
 type Check = NonZeroU32;
 
 const NEVER: Check = Check::MAX;
@@ -57,7 +57,7 @@ struct CountedFile {
     first_copy: u32,
 }
 
-/// The parts of one push.
+/// Locates the parts that one push (an upload to the ring) has added to a file.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct CountedPush {
     number: u64,
@@ -96,7 +96,8 @@ pub(super) struct Census {
     parts: u64,
     placements: Vec<Arc<Placement>>,
     numbers: BTreeMap<Arc<Placement>, u32>,
-    /// By entry node. Sorted from the first inventory on, and dropped after the last.
+    /// The pushes, by the incarnation through which they entered the ring. Sorted when the first inventory arrives, and
+    /// dropped after the last one.
     pushes: BTreeMap<Incarnation, Vec<CountedPush>>,
     is_sorted: bool,
     groups: Vec<Group>,

@@ -69,7 +69,7 @@ impl History {
         now.since(Time::ZERO).as_secs() > self.latest.at.since(Time::ZERO).as_secs()
     }
 
-    /// Returns the log index of the sample before the latest sample.
+    /// Returns the log index that this node had applied at the second-latest sample, so about a second ago or earlier.
     pub fn settled_index(&self) -> u64 {
         self.previous.applied.unwrap_or(0)
     }

@@ -30,7 +30,8 @@ values! {
         /// The log index that the node had applied at least a second ago. Healthy replicas have reached this index.
         pub settled_index: u64,
         pub services: ServiceFacts,
-        /// Travels in the body of the message, because older versions decode this struct.
+        /// Sent in the body of the message, like all skipped fields of this struct, because older versions could not
+        /// decode the struct with more fields.
         #[serde(skip)]
         pub shortage: Option<Shortage>,
         /// Travels in the body, too.
@@ -42,7 +43,7 @@ values! {
         /// Follows in the body.
         #[serde(skip)]
         pub peer_limit_warning: Option<String>,
-        /// Follow in the body. `None` if the body cannot be decoded.
+        /// The health reports of the node's services, sent in the body. `None` if the body cannot be decoded.
         #[serde(skip)]
         pub proofs: Option<Vec<Proof>>,
         #[serde(skip)]

@@ -77,7 +77,8 @@ impl<'a> SurveyedNode<'a> {
         self.reachability == Reachability::Unanswered || lacks_answers && !self.is_disabled()
     }
 
-    /// Lists the proofs of this round. Those of a disabled replica would only repeat that fact.
+    /// Lists the node's health reports of this round. Lists none if its replica is disabled, because they would only
+    /// repeat that fact.
     pub fn proofs(&self) -> impl Iterator<Item = &'a Proof> + use<'a> {
         self.report().filter(|_| !self.is_disabled()).and_then(|report| report.proofs.as_ref()).into_iter().flatten()
     }

@@ -12,7 +12,7 @@ use crate::component::{Finding, Proof};
 /// Nodes that fall silent within this time probably have a common cause.
 const TOGETHER_MS: u64 = 2000;
 
-/// A longer cause stands below the headline.
+/// Maximum length of a cause in the headline. A longer cause goes into the verdict's reason.
 const HEADLINE_CAUSE_BYTES: usize = 60;
 
 /// Returns the verdict of the first rule that applies. Its reason also names other nodes whose services or clocks fail.
@@ -48,7 +48,8 @@ pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[No
     let (gone, unknown) = (survey.names(&|node| node.is_gone()), survey.names(&|node| node.is_unknown()));
     let evidence = Evidence { survey, files, rows, gone, unknown };
     let Some(first) = rules.iter().find_map(|rule| rule(&evidence)) else { return evidence.well() };
-    // Whoever follows the first advice must know of a second faulty node.
+    // The verdict's action concerns only the first fault. An operator who follows it must know of other faulty nodes,
+    // so add them to the reason.
     let others = [Evidence::log_disabled, Evidence::service_fails, Evidence::wrong_clock];
     let others = others.into_iter().filter_map(|rule| rule(&evidence));
     let reason = others.fold(first.reason.clone(), |reason, other| match (first.situation, other.situation) {
@@ -91,7 +92,8 @@ struct Evidence<'a> {
 }
 
 impl Evidence<'_> {
-    /// Names a cause that would otherwise look like nodes that are down or catching up.
+    /// Reports replicas that cannot work together, or a disabled replica when the majority is lost. Otherwise these
+    /// would look like nodes that are down or catching up.
     fn conflict(&self) -> Option<ClusterVerdict> {
         let (survey, has_majority) = (self.survey, self.survey.has_majority());
         let disabled = survey.all().find_map(|node| Some((&node.name, node.log()?.disabled.as_ref()?)));
@@ -168,7 +170,8 @@ impl Evidence<'_> {
         Some(stated(Situation::FilesOutOfReach, &holders, [&headline, reason, &self.writes_now(), &action]))
     }
 
-    /// No message crosses a complete cut, so the cut is a guess. The texts make that clear.
+    /// Detects a network partition. No message crosses a complete partition, so this is only a guess, and the texts say
+    /// so.
     fn two_parts(&self) -> Option<ClusterVerdict> {
         let survey = self.survey;
         let gone = survey.all().filter(|node| node.is_gone());
@@ -224,7 +227,8 @@ impl Evidence<'_> {
         Some(stated(Situation::NodesDown, gone, [&headline, &reason, &self.writes_now(), &action]))
     }
 
-    /// Returns the refusals of one node, this one if it has any. The others mostly repeat them.
+    /// Returns the refused handshakes of a single node, preferably this one. The other nodes mostly report the same
+    /// refusals.
     fn refusals(&self) -> &[String] {
         let nodes = self.survey.nodes.get(&self.survey.me).into_iter().chain(self.survey.all());
         nodes.filter_map(|node| Some(&node.report()?.links.refusals[..])).find(|it| !it.is_empty()).unwrap_or_default()

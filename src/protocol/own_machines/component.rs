@@ -34,7 +34,8 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 const VOTERS_FIRST: Duration = Duration::from_millis(400);
 const PROVE_EVERY: Duration = Duration::from_secs(1);
 const CALL_TIME: Duration = Duration::from_secs(5);
-/// A check blocks the log while it encodes the state. So checks are a second apart, plus a second for this many bytes.
+/// A check blocks the log while it encodes the state. So checks are one second apart, plus one more second for each
+/// `BYTES_PER_SECOND` bytes of state.
 const BYTES_PER_SECOND: u64 = 256 << 10;
 /// A check comes earlier after this many bytes of commands, or the size of the state if that is more.
 const UNCHECKED_BYTES: u64 = 8 << 20;
@@ -98,7 +99,8 @@ pub struct Read<M, R> {
 type Reader<M, R> = Box<dyn FnOnce(&M, u8) -> R + Send>;
 
 impl<M: StateMachine, R> Read<M, R> {
-    /// `read` runs on the thread of the log, so it must be short and must not wait. A warning names one that takes 100 ms.
+    /// `read` runs on the thread of the log, so it must be short and must not wait. A closure that takes 100 ms is
+    /// named in a warning.
     pub fn new(consistency: Consistency, read: impl FnOnce(&M) -> R + Send + 'static) -> Self {
         Read { consistency, closure: type_name_of_val(&read), read: Box::new(|state, _| read(state)) }
     }
@@ -111,8 +113,9 @@ impl<M: StateMachine, R> Read<M, R> {
 
 /// A [call](crate::component::Call) that returns the cluster's time since 1970, without a write.
 ///
-/// A command would get this [`Applied::time`] now, unless its machine is ahead. The answer can go back when clocks are
-/// corrected. After a start or a pause, the call is refused if no leader is in reach by its deadline.
+/// A command proposed now would get this time as its [`Applied::time`], unless the previous command of its machine has
+/// a later time. The answer can go back when clocks are corrected. After a start or a pause, the call is refused if no
+/// leader is in reach by its deadline.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct ReadTime {}
@@ -176,11 +179,12 @@ struct Watched {
     due_since: Option<Time>,
     is_proposing: bool,
     is_full: bool,
-    /// When the log last got the warning [`UNDECIDED`].
+    /// When the warning [`UNDECIDED`] was last logged.
     warned: Option<Time>,
     /// The last health check that was published, and its time.
     proven: Option<(Proof, Time)>,
-    /// The first state for the next command. Empty once the machine is known to exist.
+    /// The encoded initial state, which each command carries in case it is the machine's first one. Empty once the
+    /// machine is known to exist in the log.
     initial: Option<Vec<u8>>,
 }
 

@@ -19,10 +19,11 @@ pub(super) struct Entry<'a> {
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Action<'a> {
-    /// A user's command, with the proposer's wall clock. If it is the machine's first command, `initial` becomes the
-    /// first state, unless it is empty. So a later program with another first state changes no result.
+    /// A user's command, with the cluster's time at its proposal. If it is the machine's first command, `initial`
+    /// becomes the first state, unless it is empty. So a later program with another first state changes no result.
     Command { time_ms: u64, body: &'a [u8], initial: &'a [u8] },
-    /// Begins a comparison that needs `majority` reports. It has no effect unless the last one began at `after`.
+    /// Begins a check: a comparison of the replicas' states that needs `majority` reports. It has no effect unless the
+    /// last check began at the index `after`, so only one of several concurrent proposals counts.
     Check { after: u64, majority: u32 },
     /// The state of a replica at the check with this index, and the size of its snapshot.
     Report { check: u64, node: NodeId, digest: Digest, bytes: u64 },
@@ -81,7 +82,8 @@ impl Echo {
         self.0.as_flattened()
     }
 
-    /// Returns whether `echoed` stands for another value. A type that has gained a field proves nothing.
+    /// Returns whether `echoed` belongs to another command: the outlines are equal, but the fingerprints differ.
+    /// Different outlines prove nothing, because the command's type may have gained a field.
     pub(super) fn contradicts(self, echoed: &[u8]) -> bool {
         echoed.starts_with(&self.0[0]) && echoed != self.bytes()
     }

@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 
 /// Maximum number of machines in a log.
 const MACHINES_MAX: usize = 256;
-/// A longer output is not remembered with its key while memory for such outputs is short.
+/// Size limit of a shortened reply. When the memory for replies to idempotency keys runs short, a longer reply is
+/// remembered without its output.
 const SHORT_REPLY_BYTES: usize = 32;
 
 /// See [the module](super). Every log has it, so a node keeps the commands of machines that its program lacks.
@@ -84,7 +85,8 @@ impl HostReader {
         HostReader { types: host.types.clone(), ..HostReader::default() }
     }
 
-    /// Runs the users' code, so the whole snapshot must have passed its checks.
+    /// Builds the host, and restores each machine. That runs the users' code, so call this only after the whole
+    /// snapshot has passed its checks.
     fn into_host(self) -> MachineHost {
         let host = MachineHost::new(self.types);
         let slots = self.done.into_iter().map(|(name, stored, base)| (name.clone(), host.slot(&name, stored, base)));
@@ -173,7 +175,7 @@ impl log::StateMachine for MachineHost {
         )
     }
 
-    /// Reads need the types, so they come as [`log::Visit`].
+    /// Unused: a read needs the machine's Rust type, so it arrives as a [`log::Visit`] instead of an encoded query.
     fn query(&self, _: u64, _: &[u8]) -> QueryOutcome {
         QueryOutcome::Now(Bytes::new())
     }

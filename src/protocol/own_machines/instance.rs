@@ -18,7 +18,8 @@ use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// A larger snapshot is read back only on suspicion, because that needs the memory of a second state.
+/// Snapshots up to this size are read back and compared with the state. That needs the memory of a second state, so a
+/// larger snapshot is read back only if the state holds `Some(None)` or `Some(())`.
 const TRIAL_BYTES_MAX: u64 = 64 << 20;
 const PIECE_BYTES: usize = 1 << 20;
 
@@ -106,7 +107,8 @@ impl MachineType {
 
 /// The live state of a user's machine.
 pub(super) trait Instance: Typed + Send {
-    /// Applies a command. The inner error means that the command is done, but its output would not arrive.
+    /// Applies a command. The inner error means that the command is applied, but its output cannot be encoded so that
+    /// it reaches the caller unchanged.
     fn run(&mut self, at: Applied, command: &[u8]) -> Result<Result<Vec<u8>, String>, String>;
     fn write(&self, out: &mut dyn io::Write) -> io::Result<()>;
     fn digest(&self) -> Result<Digest, String>;

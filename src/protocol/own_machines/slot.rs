@@ -33,10 +33,12 @@ struct Kept {
     body: Bytes,
 }
 
-/// No CBOR value begins with this byte.
+/// Marks a journal entry whose next byte is the cluster level. It cannot be mistaken for a command, because no CBOR
+/// value begins with this byte.
 const LEVEL_FOLLOWS: u8 = 0xff;
 
-/// No command has this index. In a snapshot, such an element of the journal holds the layouts of the reports.
+/// In a snapshot, a journal entry with this index holds the layouts of the reports instead of a command. No command has
+/// this index.
 const LAYOUTS_INDEX: u64 = 0;
 
 impl Kept {

@@ -219,7 +219,8 @@ pub enum MapChanges {
     },
     /// The changes after the requested index are no longer stored, or the log has never had that index: list the keys again.
     Gone {
-        /// The oldest index from which a watch can continue.
+        /// The index that the answering replica has applied. A watch can continue from it, but misses the changes up to
+        /// it.
         oldest: u64,
     },
 }

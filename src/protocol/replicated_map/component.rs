@@ -23,7 +23,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// How often leases are checked while any exist. It also limits the rate of renewals and of lists.
+/// How often leases are checked while any exist. It also limits how often this node proposes renewals and reads the
+/// list of leases.
 const LEASE_TICK: Duration = Duration::from_millis(50);
 
 /// Applies a transaction atomically.
@@ -54,7 +55,7 @@ pub struct CommitFenced {
     token: Option<FencingToken>,
 }
 
-/// Reads the entries of several keys at one index.
+/// Reads the entries of several keys at one index. Only the first 1000 keys are answered.
 #[derive(Clone, Debug)]
 pub struct Get {
     /// The keys.
@@ -184,8 +185,8 @@ enum LogAnswer {
     Watched(Reply<Watch>, Option<Watch>, Result<QueryReply, CallError>),
 }
 
-/// The component that answers the calls of the map. The default takes part in the expiry of leases only once this node
-/// has taken a lease.
+/// The component that answers the calls of the map. An instance from `Default` starts to propose the expiry of leases
+/// only once this node has taken a lease.
 #[derive(Default)]
 pub struct ReplicatedMap {
     asked: u64,
@@ -204,7 +205,7 @@ impl ReplicatedMap {
         ReplicatedMap { follows_leases: true, ..Self::default() }
     }
 
-    /// Follows leases from its start, with a bug for the tests to catch.
+    /// Returns a map that watches for expired leases from its start, with a planted bug for the tests to catch.
     #[cfg(feature = "lab")]
     pub fn planted(mutant: Option<super::Mutant>) -> Self {
         let mut map = Self::following_leases();

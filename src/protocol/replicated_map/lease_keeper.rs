@@ -106,7 +106,8 @@ impl LeaseKeeper {
         let Some(claim) = self.claims.values_mut().find(|claim| claim.lease.is_same(lease)) else {
             return reply.send(Ok(true), cx);
         };
-        // A loop with `select!` leaves a call behind in each round, so the oldest is most likely to have no caller.
+        // A caller that waits in a `select!` loop abandons one call per iteration. So at the limit, end the oldest
+        // call, for which most likely nobody waits any more.
         if claim.watchers.len() >= WATCHERS_MAX {
             claim.watchers.remove(0).send(Ok(false), cx);
         }
@@ -239,7 +240,8 @@ impl LeaseKeeper {
     }
 }
 
-/// Peers end the leases of an incarnation that has left. So the local holders must give up first.
+/// Peers end the leases of an incarnation that has left, without waiting for their time to live. So the leases must
+/// become invalid for their local holders first, when the keeper is dropped.
 impl Drop for LeaseKeeper {
     fn drop(&mut self) {
         self.claims.values().for_each(|claim| claim.lease.give_up());

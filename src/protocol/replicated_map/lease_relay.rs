@@ -5,8 +5,9 @@
 //!          <-- Renewed(time, ids) --
 //! ```
 //!
-//! The entry is proposed after the holder's request, so the holder counts from that request, as from a proposal of its
-//! own. Both messages may be lost. The holder then proposes the renewal itself.
+//! The voter proposes the entry after the holder has sent its request. So the holder may count the lease's validity
+//! from the time of that request, as it would from a proposal of its own. Both messages may be lost. The holder then
+//! proposes the renewal itself.
 
 use super::lease_signal::{ATTEMPT_TIMEOUT, Host, LeaseSignal, Proposed, propose, renewed_ids};
 use super::lease_table::{LEASES_MAX, LeaseCommand};

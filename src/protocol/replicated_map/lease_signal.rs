@@ -48,7 +48,7 @@ pub(super) fn propose<C: Host>(
     cx.call(proposal(command), deadline, move |outcome| C::signal(signal(outcome)));
 }
 
-/// Returns the leases that a renewal has reached, unless it has failed.
+/// Returns the ids of the leases that were renewed, or `None` if the proposal has failed.
 pub(super) fn renewed_ids(outcome: Proposed) -> Option<Vec<u64>> {
     postcard::from_bytes(&outcome.ok()?.reply).ok()
 }

@@ -48,7 +48,7 @@ pub use table::{HISTORY_MAX, MEMORY_BYTES_MAX, MapState};
 pub const NAME: &str = "replicated_map";
 /// The channel of its commands in the log.
 pub const CHANNEL: Kind = Kind::of(NAME);
-/// The key that an election writes by itself.
+/// The key in which an election in safe mode records its leader.
 pub(crate) const LEADER_KEY: &str = "leader";
 
 /// Deliberate bugs that the scenario `locks` must find.

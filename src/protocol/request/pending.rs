@@ -23,8 +23,9 @@ pub(super) struct PendingRequests {
     pending: BTreeMap<u64, PendingRequest>,
     deadlines: BTreeSet<(Time, u64)>,
     last_id: u64,
-    /// For each handler of a peer, the id of the newest request on the bulk lane, until its reply. A request that has timed
-    /// out may still be on the link.
+    /// For each handler of a peer, the id of the newest request on the bulk lane. Later requests to that handler use
+    /// the same lane, so that they cannot overtake it. The entry stays until the reply arrives, because a request that
+    /// has timed out may still be on the link.
     bulky: BTreeMap<(Incarnation, Kind), u64>,
 }
 

@@ -64,9 +64,10 @@ impl Broadcast {
         }
     }
 
-    /// In causal order, a broadcast may depend on an origin that its sender has already retired but this node
-    /// has not. The sender's `State` lists retired origins. That message travels on another lane and may arrive
-    /// later, so delivery waits for it. A suspected sender may never send it, and only versions before 0.3.0 rely on it.
+    /// In causal order, a broadcast may depend on an origin that its sender has already retired but this node has not.
+    /// The sender's `State` lists retired origins. That message travels on another lane and may arrive later, so
+    /// delivery waits for it. Delivery does not wait for a suspected sender, which may never send its `State`. Only
+    /// senders before version 0.3.0 rely on this wait.
     fn awaits_state(&self, incarnation: Incarnation) -> bool {
         let voter = self.voters.index_of(incarnation).map(|slot| &self.voters.slots[slot]);
         self.causal.is_some()

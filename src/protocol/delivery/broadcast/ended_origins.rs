@@ -7,9 +7,9 @@
 //! stays bounded for any number of restarts. A node answers messages about a retired origin with the last
 //! batch number. This answer counts as a report and an acknowledgement, because all voters stored all batches.
 //!
-//! A relay that was in flight when its sender crashed may still bring a later batch. The receiver
-//! acknowledges that batch. The other voters then reopen the origin after its known end, and retire it again.
-//! The same happens when a batch that was left out of a report gets its cause after all.
+//! A relay that was in flight when its sender crashed may still bring a later batch. The receiver acknowledges that
+//! batch. The other voters then reopen the origin after its known end, and retire it again. The origin is also reopened
+//! if a voter has left a batch out of its report because the batch's cause was missing, and that cause arrives later.
 
 use super::{Broadcast, Cx};
 use crate::base::id::{Incarnation, NodeId};
@@ -18,7 +18,8 @@ use crate::protocol::delivery::message::Message;
 use crate::protocol::delivery::origin_log::OriginEnd;
 use crate::protocol::delivery::voters::stored_by_all;
 
-/// Number of retired origins per node that a state lists. A new voter asks for the end of an earlier one.
+/// Number of retired origins per node that a `State` message lists. A new voter must ask for the last batch number of
+/// an older origin.
 pub(super) const CLOSED_KEPT: usize = 8;
 
 impl Broadcast {

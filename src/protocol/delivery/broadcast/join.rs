@@ -63,7 +63,8 @@ impl Broadcast {
         let (holdings, unknown): (Vec<_>, Vec<_>) =
             holdings.into_iter().partition(|it| !self.voters.is_ahead(slot) || self.knows_origin(it.origin));
         let deferred = promised(unknown, joined);
-        // A majority of an earlier set may be a minority of this one.
+        // Accept a cold start only if the peer's voter set is not older than this node's: a majority of an earlier set
+        // may be a minority of the current one.
         self.joining.cold |= cold.contains(&self.me) && list >= self.voters.version;
         let has_left = cold.contains(&from);
         // A peer that has just switched sets may have dropped this node's earlier state, so send it again.
@@ -146,7 +147,8 @@ impl Broadcast {
         self.retire_at(incarnation, end, cx);
     }
 
-    /// In causal order, skips the batches of a retired origin up to `end`, for good. Their successors need not wait then.
+    /// In causal order, raises the last batch number of a retired origin to `end`, and reports the added batches as a
+    /// gap. They are skipped permanently, so the batches that depend on them no longer wait.
     pub(super) fn raise_end(&mut self, incarnation: Incarnation, end: u64, why: GapReason, cx: Cx<'_, '_>) {
         if self.causal.is_some()
             && !self.origins.contains_key(&incarnation)
@@ -166,7 +168,7 @@ impl Broadcast {
         }
     }
 
-    /// Joins as soon as the rule allows.
+    /// Joins if one of the join rules holds, or after a cold start. Also sends the rounds that detect a cold start.
     pub(super) fn join_if_ready(&mut self, cx: Cx<'_, '_>) {
         if self.joining.joined || !self.voter {
             return;
@@ -178,7 +180,8 @@ impl Broadcast {
         if self.has_enough_old_voters() || self.has_enough_new_voters() || self.has_heard_all_members() {
             return self.join(cx);
         }
-        // Only new incarnations use the cold start: peers rely on the batches of the others. Learners follow the voters.
+        // Only new incarnations use the cold start, because peers rely on the batches of a node that has joined before.
+        // Learners do not use it either: they wait until the voters have joined.
         if self.joining.joined_version > 0 || self.voters.learns {
             return;
         }
@@ -323,8 +326,9 @@ impl Broadcast {
         }
     }
 
-    /// Returns the limit on the stored bytes of `origin` for its next batch. A node releases nothing before it has joined,
-    /// and joins only with all batches that its peers have reported. Their own limits bound these.
+    /// Returns the limit on the stored bytes of `origin` for its next batch. A node releases nothing before it has
+    /// joined, and joins only with all batches that its peers have reported. So the limit is lifted for those batches;
+    /// the peers' own limits bound their size.
     pub(super) fn room_for_next(&self, origin: Incarnation) -> u64 {
         let is_needed = || {
             let have = self.origins.get(&origin).map_or(0, OriginLog::have);

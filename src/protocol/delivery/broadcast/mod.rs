@@ -64,7 +64,7 @@ pub struct Broadcast {
     /// The most recently retired origins of each node, with their last batch numbers.
     /// All their other state is deleted.
     closed: BTreeMap<Incarnation, u64>,
-    /// The entries that have left `closed`.
+    /// The last batch numbers of older retired origins, which no longer fit into `closed`.
     older_ends: OlderEnds,
     /// Whether a new origin was ignored because the table of origins was full. The next flush then restarts the node.
     has_missed_origin: bool,
@@ -246,7 +246,7 @@ impl Broadcast {
                     self.fail_requests_for(incarnation.node);
                 }
                 self.observer_streams.end(*incarnation);
-                // An unknown peer must be a voter: other ends are reported only for connected peers.
+                // An unknown peer must be a voter, because the end of a non-voter is reported only if it was connected.
                 let joiner = |role| role == PeerRole::Joiner && self.config.voters_from_log;
                 if known.is_none_or(|role| role == PeerRole::Voter || joiner(role)) {
                     self.voter_ended(*incarnation, *why, cx);

@@ -12,7 +12,8 @@ impl Broadcast {
     /// Sends queued batches as far as the observers' windows allow. On an observer, sends the
     /// acknowledgement. Runs once per flush.
     pub(super) fn feed(&mut self, cx: Cx<'_, '_>) {
-        // An observer asks only once, perhaps before the log has listed this node.
+        // An observer sends `Listen` only once, perhaps before the log's voter set lists this node. So the request
+        // stays queued until this node is a voter.
         if self.voter {
             for observer in self.observer_streams.take_asked() {
                 self.begin_feed(observer, cx);

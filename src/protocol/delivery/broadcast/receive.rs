@@ -9,7 +9,7 @@ use crate::protocol::delivery::voters::{LastState, promised};
 use crate::protocol::ordering::causal::OLDER_ENDS_KEPT;
 use bytes::Bytes;
 
-/// Room for origin records, for each member: the current incarnation, and ended ones that retire soon.
+/// Number of origin records allowed per member: for its current incarnation, and for ended ones that retire soon.
 const ORIGINS_PER_VOTER: usize = 16;
 /// Room for further origin records. No origin retires while a voter is silent, and a node in a crash loop adds an
 /// origin with each start.
@@ -24,7 +24,8 @@ impl Broadcast {
         {
             self.moved(slot, *under); // first, because the checks below use the sender's voter entry
         }
-        // The checks below may drop this state. But the origins that it lists must stay named in causal broadcasts.
+        // The checks below may drop this `State`. But its sender has not retired the origins that it lists, so the
+        // dependencies of causal broadcasts must keep naming them (see `OldCauses`).
         if let Message::State(state) = &message {
             state.holdings.iter().for_each(|holding| self.old_causes.listed(holding.origin));
         }
@@ -57,7 +58,8 @@ impl Broadcast {
     }
 
     fn best_effort_arrived(&mut self, from: Incarnation, head: BatchHeader, body: Bytes, cx: Cx<'_, '_>) {
-        // Ask with each batch: a sender that has started during the pause does not know of it.
+        // A sender that has started during the pause does not know of it. So check at each batch whether its sender has
+        // been asked to pause.
         if self.flow_control.is_paused() {
             self.best_effort.ask_to_pause(from, true, cx);
         }

@@ -6,8 +6,9 @@
 //! crash of the origin between two sends. Reliable delivery also relays on suspicion, which is faster
 //! (eager-on-suspicion: Cachin, Guerraoui, Rodrigues, Algorithm 3.2).
 //!
-//! On a thin link, one batch can take longer than that period. So while the origin seems well, the node first sends it an
-//! empty pull. The answer follows all batches on their lane, and only a batch that has not come before it is lost.
+//! On a slow link, one batch can take longer than that period. So while the origin is connected and not suspected, the
+//! node first sends it an empty pull. The answer travels on the data lane, behind all batches sent so far. So a batch
+//! counts as lost only if it has not arrived before the answer.
 //!
 //! # Skipping batches that a peer has released
 //!
@@ -34,7 +35,8 @@ use crate::protocol::delivery::voters::VoterState;
 use crate::protocol::delivery::{GapReason, Guarantee};
 use crate::protocol::ordering::causal::{Causal, Waiting};
 
-/// Repair rounds without progress in which a voter that seems well may answer a pull.
+/// Number of repair rounds without progress for which this node waits for a connected, unsuspected voter to answer a
+/// pull.
 const PATIENCE_ROUNDS: u8 = 20;
 
 impl Broadcast {
@@ -337,7 +339,8 @@ impl Broadcast {
         }
     }
 
-    /// Returns whether this node has joined, and has met an earlier incarnation of the node of `origin`.
+    /// Returns whether this node was already running before `origin` started: it has joined, and was connected to an
+    /// earlier incarnation of the same node.
     pub(super) fn is_older_than(&self, origin: Incarnation) -> bool {
         let first = self.voters.index_of_node(origin.node).and_then(|slot| self.voters.slots[slot].first_linked);
         self.joining.joined
@@ -385,7 +388,7 @@ impl Broadcast {
         None
     }
 
-    /// Asks the voters for their states, unless they were asked about these `holes`.
+    /// Asks the voters for their states, unless the same voters were already asked about these `holes`.
     fn ask_about_holes(&mut self, holes: Vec<Hole>, cx: Cx<'_, '_>) {
         let asked_voters = self.voters.asked_voters();
         if holes.is_empty() {
@@ -401,7 +404,8 @@ impl Broadcast {
         }
     }
 
-    /// Returns the lowest batch up to which a peer has released, if no unsuspected peer is known to store the next batch.
+    /// Returns the batch number up to which this node may have to skip: the lowest number beyond its own prefix up to
+    /// which a peer has released. Returns `None` if an unsuspected peer is known to store the next batch.
     fn base_beyond_reach(&self, origin: &OriginLog) -> Option<u64> {
         let have = origin.have();
         let slots = || self.voters.holders().map(|(slot, _)| slot);

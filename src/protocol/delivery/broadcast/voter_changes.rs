@@ -235,7 +235,7 @@ impl Broadcast {
         Ok(())
     }
 
-    /// Updates the voter table to `list` and returns the removed incarnations. If it `takes_over`,
+    /// Updates the voter table to `list` and returns the removed incarnations. With `takes_over`, in uniform delivery,
     /// this node can still request batches from removed voters until it has joined under the new set.
     fn update_voter_table(&mut self, list: &MemberSet, takes_over: bool, cx: Cx<'_, '_>) -> Vec<Incarnation> {
         let (me, asks) = (self.me.node, takes_over && self.guarantee == Guarantee::Uniform);
@@ -264,7 +264,8 @@ impl Broadcast {
             let voter = &mut self.voters.slots[slot];
             let learned = std::mem::replace(&mut voter.learns, !list.votes(seat.node));
             (voter.listed, voter.since) = (true, Some(seat.since));
-            // Dead learners stay in the sets, and must not cause a new wait at each change.
+            // A member that this node has not met restarts the wait for absent voters. Dead learners stay in the sets,
+            // so a learner of an earlier set must not restart that wait at each change.
             let is_known = if voter.learns { voter.met || learned && seat.since < list.version } else { voter.seen };
             self.voters.absent_given_up &= is_known;
         }
