@@ -36,8 +36,8 @@ pub(super) const LAB_COMMANDS: [&str; 3] = ["bench", "sim", "soak"];
 
 const LAB_PROGRAM: &str = "nodewright-lab";
 
-/// Replaces this process by the laboratory with the same arguments, so signals and the exit status are its own.
-/// Returns only if the laboratory does not start.
+/// Replaces this process with `nodewright-lab` (`exec`) and passes on the arguments, so that program gets the signals
+/// and sets the exit status. Returns only if it does not start.
 pub(super) fn start_lab(command: &str) -> CliError {
     // The program beside this one comes first, because it is most likely of the same version.
     let beside = std::env::current_exe().ok().map(|own| own.with_file_name(LAB_PROGRAM)).filter(|path| path.is_file());

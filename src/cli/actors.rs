@@ -183,7 +183,7 @@ fn unreadable() -> CliError {
     CliError { status: 3, message: "the node's answer cannot be read: use the same version as the node".into() }
 }
 
-/// Keeps a text on one line.
+/// Quotes and escapes a text that has control characters, so that it prints on one line.
 fn one_line(text: &str) -> String {
     if text.contains(char::is_control) { format!("{text:?}") } else { text.into() }
 }

@@ -56,7 +56,7 @@ fn with_upgrade_tip(mut error: clap::Error) -> clap::Error {
 /// Registers each path that names an input of `command` with [`protect_input`], and appends the others to `outputs`.
 fn classify_paths(command: &str, matches: &ArgMatches, outputs: &mut Vec<PathBuf>) {
     for id in matches.ids().map(clap::Id::as_str) {
-        // Arguments of other types give an error.
+        // `try_get_many` fails for an argument that is not a path, which is then skipped.
         for path in matches.try_get_many::<PathBuf>(id).ok().flatten().into_iter().flatten() {
             if is_output(command, id) {
                 outputs.push(path.clone())
@@ -84,8 +84,9 @@ fn is_output(command: &str, id: &str) -> bool {
     )
 }
 
-/// Refuses an option that has become the value of another. Some values may start with `-`, so an empty variable in
-/// `--after $LAST --dry-run` would make a real run.
+/// Refuses a command line in which one option was parsed as the value of another. Some values may start with `-`. So if
+/// `$LAST` is empty in `--after $LAST --dry-run`, clap takes `--dry-run` for the value, and the command would really
+/// write.
 fn check_values(command: &mut Command, matches: &ArgMatches) -> Result<(), clap::Error> {
     if let Some((name, matches)) = matches.subcommand() {
         return command.find_subcommand_mut(name).map_or(Ok(()), |command| check_values(command, matches));
@@ -110,7 +111,8 @@ fn check_values(command: &mut Command, matches: &ArgMatches) -> Result<(), clap:
     Err(command.error(clap::error::ErrorKind::InvalidValue, message))
 }
 
-/// Lets all paths start with `~`. A shell leaves it alone in `--dir=~/data`, and a service manager always does.
+/// Expands a leading `~` in all path arguments. A shell does not expand it in `--dir=~/data`, and a service manager
+/// never does.
 fn with_home_in_paths(command: Command) -> Command {
     let with_paths =
         command.mut_args(|argument| match argument.get_value_parser().type_id() == TypeId::of::<PathBuf>() {

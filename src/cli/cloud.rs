@@ -265,7 +265,8 @@ fn call(args: &CallArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut data = args.data.clone().into_bytes();
     if args.data == "-" {
         data.clear();
-        // More than any request can carry, so the client refuses an input that was cut here.
+        // The limit is larger than any request may be. So an input that is truncated here is refused by the client, and
+        // never sent in part.
         std::io::stdin().take(64 << 20).read_to_end(&mut data).map_err(CliError::usage)?;
     }
     let failed = |error: CallError| CliError {
@@ -279,7 +280,8 @@ fn call(args: &CallArgs, terminal: &Terminal) -> Result<(), CliError> {
 }
 
 const CLOUD_FILE: &str = "cloud.json";
-/// The other nodes may still be a majority, so one broken node neither stops the cloud nor stays down for ever.
+/// The restart rule of `cloud up`. While one node keeps crashing, the others may still be a majority. So the cloud
+/// keeps running, and after too many exits that node is retried every two minutes.
 const RESTART: Restart = Restart::WithPauses { limit: 10, then: Some(Duration::from_secs(120)) };
 
 /// Receives each event as JSON and as text.

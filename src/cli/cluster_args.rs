@@ -28,7 +28,8 @@ pub(super) struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    /// Returns the directory of `--dir`, unless the command should ask a server that runs in it.
+    /// Returns the directory of `--dir`, or `None` if a server runs in it. The command must then ask that server, and
+    /// not open the directory itself.
     #[cfg(feature = "replicated_log")]
     pub(super) fn dir(&self) -> Option<&Path> {
         self.dir.as_deref().filter(|dir| ServerAccess::in_folder(dir).is_none())

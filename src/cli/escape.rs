@@ -27,7 +27,7 @@ pub(super) fn for_terminal(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// Returns `text` as a cell of CSV. An apostrophe stands before a text that a spreadsheet would take for a formula.
+/// Returns `text` as a CSV cell. A text that a spreadsheet would take for a formula gets a leading apostrophe.
 #[cfg(any(feature = "http", feature = "ring"))]
 pub(super) fn for_spreadsheet(text: &str) -> String {
     let mark = if is_formula(text) { "'" } else { "" };

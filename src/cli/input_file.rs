@@ -18,7 +18,7 @@ pub(super) struct InputFile {
     file: File,
     /// In bytes; `None` for a stream.
     length: Option<u64>,
-    /// Reads a regular file of the user, which other programs can change.
+    /// The reader that detects changes by other programs. `None` for a stream, and for a temporary copy of one.
     steady: Option<SteadyFile>,
     stops: Option<flume::Receiver<()>>,
     /// Bytes that were peeked at. The next read returns them first.
@@ -41,7 +41,8 @@ impl InputFile {
             if about.is_dir() {
                 return Err(io::Error::new(ErrorKind::IsADirectory, "this is a folder: name a file"));
             }
-            // The files of /proc claim to be empty, and a script may have read the start of standard input.
+            // Two kinds of regular file are read as streams, because their size is not the length of the input: the
+            // files of /proc, which report size 0, and a standard input of which a script has already read the start.
             let is_whole = about.is_file() && about.len() > 0 && file.stream_position()? == 0;
             let steady = is_whole.then(|| SteadyFile::new(file.try_clone()?, &about)).transpose()?;
             Ok(InputFile { file, length: is_whole.then_some(about.len()), steady, stops: None, peeked: Vec::new() })
@@ -49,7 +50,7 @@ impl InputFile {
         open().map_err(|error| CliError::usage(format!("{}: {error}", path.display())))
     }
 
-    /// Lets reads fail once `stops` holds a value, also while they wait for a pipe.
+    /// Makes reads fail once `stops` holds a value (Ctrl-C), even while they wait for a pipe.
     pub(super) fn until(self, stops: &flume::Receiver<()>) -> Self {
         InputFile { stops: Some(stops.clone()), ..self }
     }
@@ -107,8 +108,9 @@ impl InputFile {
         self.steady.as_ref().map_or(Ok(()), SteadyFile::check_whole)
     }
 
-    /// Runs `read`, which stops at [`InputFile::length`], and has no effect if the input fails. If the file may have both
-    /// changed and grown, the input fails, and `read` runs again with the longer version.
+    /// Runs `read` on one consistent version of the file. `read` must stop at [`InputFile::length`], and must have no
+    /// effect if reading the input fails. If the file grows meanwhile, blocks that were not hashed yet may have been
+    /// overwritten too. Reading then fails, and `read` runs once more on the longer version.
     #[cfg(feature = "ring")]
     pub(super) fn read_one_version<T>(&mut self, mut read: impl FnMut(&mut Self) -> T) -> io::Result<T> {
         self.steady.iter_mut().for_each(SteadyFile::refuse_late);
@@ -130,7 +132,8 @@ impl InputFile {
             None => self.file.read(buffer)?,
         };
         if length == 0 && self.length.is_none() && self.stops.is_some() {
-            // Ctrl-C also ends the writer of a pipe, perhaps a moment earlier. That end must not count as complete.
+            // Ctrl-C also kills the writer of the pipe, perhaps just before this process gets the signal. Wait for the
+            // signal, so that a truncated input is not taken for a complete one.
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
         check(self.stops.as_ref()).map(|()| length)

@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-/// The environment variables that the nodes inherit. The command chooses all their other settings.
+/// The only `NODEWRIGHT_` variables that the nodes inherit. The command chooses all their other settings.
 const INHERITED: [&str; 2] = ["NODEWRIGHT_DISK_WARNING_BYTES", "NODEWRIGHT_INSECURE"];
 
 /// The nodes of one `up` command, with their folder and their ports. Dropping it kills the nodes.
@@ -124,7 +124,7 @@ impl LocalCluster {
         origins.iter().for_each(|origin| self.processes.add_arguments(&["--allow-origin", origin]));
     }
 
-    /// Lets the commands go on that wait for this folder.
+    /// Marks the cluster as ready, which unblocks the commands that wait for its folder.
     pub(super) fn mark_ready(&self) {
         self.claim.ready();
     }

@@ -71,7 +71,8 @@ fn ask(address: &Endpoint, token: &BearerToken) -> io::Result<String> {
     let stream = TcpStream::connect(host)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     let mut stream = address.prepare(stream).map_err(io::Error::other)?;
-    // A proxy may replace `Host`, and hides its TLS from the server.
+    // The server builds the login address from these headers. A proxy may replace `Host`, and may terminate TLS, so
+    // send the host and the scheme as `X-Forwarded` headers too.
     let asked = format!("Host: {host}\r\nX-Forwarded-Host: {host}\r\nX-Forwarded-Proto: {scheme}");
     let headers = format!("{asked}\r\nAuthorization: Bearer {}\r\nContent-Length: 0", token.as_str());
     stream.write_all(format!("POST /login HTTP/1.0\r\n{headers}\r\n\r\n").as_bytes())?;

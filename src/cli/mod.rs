@@ -157,7 +157,8 @@ enum CliCommand {
 }
 
 impl CliCommand {
-    /// Returns whether the command changes data, and its exit status 1 says that it has not.
+    /// Returns whether the command changes data. For such a command, exit status 1 promises that nothing was changed,
+    /// so a failure to print the result after a change must give `UNREPORTED` instead.
     fn promises_effect(&self) -> bool {
         match self {
             #[cfg(feature = "http")]
@@ -252,7 +253,8 @@ pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode 
     let _ = log::set_boxed_logger(Box::new(escape::EscapedLog(logger))); // a caller's own logger stays
     process::raise_file_limit();
     let terminal = Terminal::new();
-    // Some commands write local files, although they change no data of a cluster.
+    // The message must not say that nothing was done: a command that changes no data of a cluster may still have
+    // written local files.
     let failed = |error: &std::io::Error| write_error(error, "the command has run as usual");
     match command(&terminal).and_then(|()| terminal.error().map(failed).map_or(Ok(()), Err)) {
         Ok(()) => ExitCode::SUCCESS,
@@ -276,7 +278,7 @@ fn write_error(error: &std::io::Error, effect: &str) -> CliError {
 fn write_log_line(line: &mut env_logger::fmt::Formatter, record: &log::Record<'_>) -> std::io::Result<()> {
     use std::io::Write;
     use std::time::{SystemTime, UNIX_EPOCH};
-    // The formatter panics on earlier times.
+    // `humantime` panics on times before 1970, which a wrong system clock can give.
     let time = humantime::format_rfc3339_seconds(SystemTime::now().max(UNIX_EPOCH));
     let style = line.default_level_style(record.level());
     let message = record.args().to_string().replace('\n', "\n    ");

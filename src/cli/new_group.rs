@@ -6,7 +6,7 @@
 use crate::protocol::replicated_log::{GroupSource, NewGroup};
 use std::time::UNIX_EPOCH;
 
-/// More entries than a cluster is assumed to have taken after its backup.
+/// The assumed upper bound for the number of log entries that a cluster has appended after its backup.
 pub(super) const LOST_ENTRIES_MAX: u64 = 1 << 36;
 
 /// Returns a new Raft group whose first index is the present time in microseconds. No log takes an entry each

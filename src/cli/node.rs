@@ -285,7 +285,8 @@ impl NodeLoop<'_> {
         }
     }
 
-    /// The node has stopped: nothing is broadcast or delivered any more.
+    /// Writes the last records and prints the last reports. Call it after the node has stopped, when nothing is
+    /// broadcast or delivered any more.
     fn end(mut self) {
         drop(self.broadcaster.take());
         self.status();
@@ -429,7 +430,8 @@ impl DemoSession {
             MessageType::EndedNode => PeerState::Ended,
             _ => return,
         };
-        // Clients come and go (the container's health check is one).
+        // Clients are not recorded or reported, because they connect and leave all the time. A container's health check
+        // is one.
         if message.origin().node.is_client() {
             return;
         }
@@ -513,7 +515,7 @@ struct Broadcaster {
     thread: Option<JoinHandle<()>>,
 }
 
-/// After a pause or a full window, the node catches up on at most this much time.
+/// After a pause or a full send window, the broadcaster makes up for the missed broadcasts of at most this much time.
 const BACKLOG_MAX: Duration = Duration::from_millis(200);
 
 impl Broadcaster {
@@ -526,10 +528,10 @@ impl Broadcaster {
     ) -> io::Result<Self> {
         let has_stopped_broadcasting = Arc::new(AtomicBool::new(false));
         let is_stopped = has_stopped_broadcasting.clone();
-        // In containers, all nodes have the same process id.
+        // The process id is no usable seed, because in containers all nodes have the same one.
         let seed = RandomState::new().hash_one(());
         let pace = move || {
-            // Nodes that start together do not all broadcast at the same moment.
+            // Start after a random delay, so that nodes that start together do not all broadcast at the same moment.
             let mut due = Instant::now() + interval.mul_f64(fastrand::Rng::with_seed(seed).f64());
             while !is_stopped.load(Ordering::Relaxed) {
                 let now = Instant::now();

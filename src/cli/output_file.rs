@@ -21,7 +21,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// The longest chain of symbolic links, as in Linux.
 const LINKS_MAX: usize = 40;
-/// The extended attribute with the rights of further users and groups, and its limit in Linux.
+/// The extended attribute that holds a file's POSIX access control list (ACL), and its maximum size in Linux.
 const ACCESS_LIST: &str = "system.posix_acl_access";
 const ACCESS_LIST_BYTES_MAX: usize = 64 << 10;
 /// The exit status that a shell reports for a program whose pipe was closed.
@@ -153,7 +153,7 @@ pub(super) fn publish(file: &File, partial: &Path, path: &Path) -> io::Result<()
             io::copy(&mut File::open(partial)?, &mut mounted)?;
             mounted.sync_all().and_then(|()| fs::remove_file(partial))
         }
-        // The user may lack the right to read the folder.
+        // Syncing the folder is best effort, because the user may lack the right to read it.
         renamed => renamed.map(|()| _ = File::open(folder_of(path)).and_then(|folder| folder.sync_all())),
     }
 }
@@ -186,7 +186,8 @@ struct Unfinished {
 }
 
 impl OutputFile {
-    /// `partial` derives the temporary name from the final one. A file that has this name already is left alone.
+    /// Opens the output for `path`. `partial` derives the temporary name from the final one. If a file already has the
+    /// temporary name, it is left alone, and a similar name is used.
     pub(super) fn create(path: &Path, partial: impl FnOnce(&Path) -> PathBuf) -> io::Result<Self> {
         let path = match Destination::open(path)? {
             Destination::Stream(stream) => return Ok(OutputFile::stream(stream)),
@@ -227,13 +228,14 @@ impl OutputFile {
         self.finish_with(publish).map(drop)
     }
 
-    /// Lets `publish` give the name. Returns `None` for a stream.
+    /// Flushes the output, and calls `publish` to give the file its final name. Returns `None` for a stream.
     pub(super) fn finish_with<T>(mut self, publish: Publish<T>) -> io::Result<Option<T>> {
         self.out.flush()?;
         let mut published = None;
         if let Some(Unfinished { path, partial, is_named }) = &mut self.unfinished {
             if !*is_named {
-                // A crash during the slow first sync then leaves nothing behind.
+                // The first sync is slow. Do it while the file has no name, so that a crash during it leaves no file
+                // behind.
                 self.out.get_ref().sync_data()?;
                 (*partial, *is_named) = (scratch_file::name(self.out.get_ref(), partial)?, true);
             }

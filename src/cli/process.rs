@@ -29,8 +29,8 @@ pub fn sample(started: Instant) -> io::Result<ProcessSample> {
     })
 }
 
-/// Raises the limit of open files to the hard limit. The usual 1,024 are fewer than a node's limits for connections,
-/// so clients could take the descriptor that the log needs for its next file.
+/// Raises the limit of open files to the hard limit. A node's connection limits are higher than the usual 1,024
+/// descriptors, so clients could otherwise use them up, and the log could not open its next file.
 pub(super) fn raise_file_limit() {
     let limit = rustix::process::getrlimit(Resource::Nofile);
     if let Err(error) = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {

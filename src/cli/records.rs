@@ -194,7 +194,7 @@ impl HistoryWriter {
     }
 
     fn state(&self) -> MutexGuard<'_, WriterState> {
-        // A panic between two appends leaves whole frames in the buffer.
+        // A poisoned lock is safe to use: a panic between two appends leaves only whole frames in the buffer.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

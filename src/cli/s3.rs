@@ -60,7 +60,8 @@ impl S3Args {
         if !self.s3 {
             return Ok(None);
         }
-        // The nodes may listen on another address of this machine than loopback.
+        // The nodes run on this machine, but may listen on an address other than loopback. So allow plain connections
+        // to any address.
         let options = GatewayOptions {
             nodes: nodes.clone(),
             node_encryption: NodeEncryption::Plain,
@@ -72,7 +73,8 @@ impl S3Args {
 }
 
 impl LocalS3 {
-    /// Prints what a client needs. Without a key, the cluster still runs, so that the user can mend the cause.
+    /// Prints the endpoint and the key for S3 clients. If no key can be made, only prints the error: the cluster keeps
+    /// running, so that the user can fix the cause.
     pub(super) fn announce(&self, dir: &Path, json: bool, terminal: &Terminal) {
         let key = match self.key(dir) {
             Ok(key) => key,
@@ -88,7 +90,8 @@ impl LocalS3 {
         terminal.report(json, &event, &text);
     }
 
-    /// Returns the key of an earlier start, or else a new one. A key that was removed never returns.
+    /// Returns the access key that an earlier start has saved, if the cluster still accepts it. Otherwise adds a new
+    /// key, so a key that the user has removed never becomes valid again.
     fn key(&self, dir: &Path) -> Result<String, CliError> {
         let path = dir.join(KEY_FILE);
         if let Some(key) = read_token(path.exists().then_some(&path))? {

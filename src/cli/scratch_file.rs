@@ -69,7 +69,8 @@ fn at_free_name<T>(wanted: &Path, make: impl Fn(&Path) -> io::Result<T>) -> io::
     }
 }
 
-/// Opens the file at `path` for appending, as its only writer. Returns `None` if that cannot be ensured.
+/// Opens or creates the file at `path` for appending, and locks it. Returns `None` if the lock cannot be taken, or if
+/// the file was renamed meanwhile.
 #[cfg(feature = "ring")]
 pub(super) fn resume(path: &Path) -> io::Result<Option<File>> {
     use std::os::unix::fs::OpenOptionsExt;

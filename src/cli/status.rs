@@ -63,14 +63,15 @@ fn watch(cluster: &mut Cluster, args: &Args, terminal: &Terminal) {
     let json = args.json;
     while !terminal.has_failed() {
         let mut overview = cluster.overview();
-        // A rotation of the secret ends the connection, and changes the file.
+        // The request may have failed because the secret was rotated, which closes the connection and changes the
+        // secret's file. Read the file again, and retry.
         if overview.is_err()
             && let Some(security) = args.cluster.present_security()
         {
             cluster.security = security;
             overview = cluster.overview();
         }
-        // Another node may still have a majority.
+        // If this node has lost the majority, drop the connection. The next round then looks for a node that has one.
         cluster.client.take_if(|_| overview.as_ref().is_ok_and(|it| it.verdict.situation == Situation::MajorityLost));
         let text = match overview {
             Ok(overview) => cluster.show(&overview, json, terminal),
@@ -104,7 +105,7 @@ struct Cluster {
     addresses: Vec<String>,
     security: Security,
     client: Option<NodeClient>,
-    /// Those that came with the last overview.
+    /// The gauges that came with the last overview.
     gauges: Vec<NodeGauges>,
 }
 
@@ -200,7 +201,7 @@ fn overview_text(overview: &Overview, gauges: &[NodeGauges], terminal: &Terminal
 }
 
 fn node_row(node: &NodeOverview) -> Vec<String> {
-    // A terminal has no style for old values, so old values are left out.
+    // The values of a node that has not answered are stale. This table cannot mark them as stale, so it shows "?".
     let current = |value: Option<String>| value.filter(|_| node.answered).unwrap_or("?".into());
     let through = node.through.as_ref().map(|name| format!(", through {name}")).unwrap_or_default();
     let answer = match (node.stop.answer.word(), node.stop.note.as_str()) {

@@ -25,7 +25,7 @@ const BLOCK_BYTES: u64 = 1 << 20;
 const AHEAD_MAX: u64 = 1024;
 /// The type of Linux's file system in memory.
 const TMPFS: i128 = 0x0102_1994;
-/// More than one step of the clock that gives files their times.
+/// Longer than one tick of the coarse clock from which files get their timestamps.
 const CLOCK_STEP: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// A reader with the guarantee of this module. Bytes beyond the file's original length are read without a check.
@@ -37,7 +37,7 @@ pub(super) struct SteadyFile {
     loaded: Option<u64>,
     /// The number of blocks that were returned before all blocks had a hash. They are compared again at the end.
     early_blocks: u64,
-    /// Whether unchanged timestamps make that comparison unnecessary.
+    /// Whether unchanged timestamps prove that the file is unchanged. If so, `early_blocks` stays 0.
     trusts_times: bool,
     refuses_late: bool,
     has_refused_late: bool,
@@ -93,7 +93,7 @@ impl SteadyFile {
 
 #[cfg(feature = "ring")]
 impl SteadyFile {
-    /// Lets reads fail once a block is late.
+    /// Makes reads fail once a block is late, that is, first read after the file has grown.
     pub(super) fn refuse_late(&mut self) {
         self.refuses_late = true;
     }
@@ -129,7 +129,8 @@ impl SteadyFile {
 
 impl Drop for SteadyFile {
     fn drop(&mut self) {
-        // The next command of a script shares standard input, and must not get these bytes again.
+        // Positional reads do not move the file's offset. If the file is standard input, the next command of a script
+        // shares that offset, so move it past the bytes that were read.
         let _ = (&self.version.file).seek(SeekFrom::Start(self.position));
     }
 }
@@ -171,7 +172,7 @@ impl Read for SteadyFile {
     }
 }
 
-/// What a write changes about a file. A writer can restore `modified`, but not `changed`.
+/// The length, mtime (`modified`) and ctime (`changed`) of a file. A writer can set the mtime back, but not the ctime.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Stamp {
     length: u64,
@@ -190,11 +191,11 @@ impl Stamp {
 struct Version {
     file: File,
     stamp: Stamp,
-    /// Locked, because the reader may overtake the thread.
+    /// Shared by the reader and the thread that hashes ahead. Either may be the first to read a block.
     seen: Mutex<Seen>,
 }
 
-/// The first read of each block.
+/// The hash of each block at its first read, and whether any block was late.
 #[derive(Default)]
 struct Seen {
     hashes: BTreeMap<u64, blake3::Hash>,

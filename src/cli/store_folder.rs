@@ -23,8 +23,8 @@ use std::time::{Duration, Instant};
 
 /// How long a command waits for `up` to lock its folder. After `up &`, the shell may run the next command first.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// How long to wait for a lock. Commands that only test the folder hold one briefly; a longer one means a running
-/// cluster.
+/// How long to wait for a lock. A command that only tests the folder holds the lock briefly, so a lock that is held for
+/// longer belongs to a running cluster.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Interval between two attempts to take the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -51,7 +51,7 @@ impl Layout {
             Layout::Docs => has("cluster.json"),
             Layout::Ring => has("ring.json"),
             Layout::Cloud => has("cloud.json"),
-            // People also write such configurations by hand.
+            // Users also write these configuration files by hand, so require a server's data folder too.
             Layout::Stego => has("client.toml") && has("server1.toml") && has("server1"),
         }
     }
@@ -100,7 +100,8 @@ pub(super) struct FolderClaim {
 }
 
 impl FolderClaim {
-    /// Claims `dir`, and creates it if necessary. Commands wait for a cluster until [`FolderClaim::ready`].
+    /// Claims `dir`, and creates it if necessary. If `layout` is a cluster, other commands for this folder wait until
+    /// [`FolderClaim::ready`] is called.
     pub(super) fn take(dir: &Path, layout: Layout) -> Result<Self, CliError> {
         layout.check(dir)?;
         let (is_node, is_new) = (layout == Layout::Node, !layout.is_in(dir));
@@ -130,7 +131,8 @@ impl FolderClaim {
         FolderClaim::lock(profile, NonBlockingLockExclusive).ok().flatten().unwrap_or_default()
     }
 
-    /// Returns `None` if another command keeps its lock.
+    /// Creates `dir` if necessary, and locks it. Returns `None` if another command holds a conflicting lock for longer
+    /// than `LOCK_WAIT_MAX`.
     fn lock(dir: &Path, lock: FlockOperation) -> io::Result<Option<Self>> {
         let missing = Vec::from_iter(dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()));
         let folder = private::create_dir_all(dir).and_then(|()| File::open(dir))?;
@@ -185,8 +187,8 @@ fn is_running(node: &Path) -> Option<bool> {
     }
 }
 
-/// Refuses a cluster while one of these `nodes` runs. A claim does not show that, because a node can
-/// be started by hand.
+/// Fails if one of these `nodes` is running in `dir`. Getting the folder's claim does not rule that out, because a node
+/// can be started by hand.
 pub(super) fn check_stopped(dir: &Path, nodes: impl Iterator<Item = String>) -> Result<(), CliError> {
     let began = Instant::now();
     for node in nodes {
@@ -209,8 +211,9 @@ pub(super) fn is_claimed(dir: &Path) -> bool {
 /// Returns whether `dir` has nodes, and none of them runs.
 fn is_stopped(dir: &Path) -> bool {
     let Ok(folder) = File::open(dir) else { return false };
-    // Testing a node's lock file holds it for a moment, which would fail a start at that moment. So take the folder's
-    // shared lock first, which makes `up` wait. The exclusive lock before it shows that no `up` runs.
+    // Testing a node's lock file locks it for a moment, and a node that starts just then would fail. So hold the
+    // folder's shared lock during the test, which makes `up` wait. Taking the exclusive lock first proves that no `up`
+    // is running.
     if lock_would_block(&folder, NonBlockingLockExclusive) || lock_would_block(&folder, NonBlockingLockShared) {
         return false;
     }

@@ -51,7 +51,8 @@ impl Supervised {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(stderr)
-            // Ctrl-C reaches this process only, which then stops the others.
+            // Give the child its own process group, so that Ctrl-C reaches only this process, which then stops the
+            // children.
             .process_group(0)
             .spawn()?;
         let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
@@ -148,8 +149,8 @@ pub const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 pub enum Restart {
     Never,
     AtOnce,
-    /// After growing pauses. A child that has ended more than `limit` times within two minutes waits for the time
-    /// `then`, or stays down.
+    /// Restart with exponential backoff. A child that has exited more than `limit` times within two minutes is
+    /// restarted after `then`, or stays down if that is `None`.
     WithPauses {
         limit: usize,
         then: Option<Duration>,
@@ -181,7 +182,7 @@ struct ChildSlot {
     again_at: Option<Instant>,
 }
 
-/// ChildSlot processes by their number; killed when dropped. Use it only on the main thread, because a child dies with the
+/// Child processes by their number; killed when dropped. Use it only on the main thread, because a child dies with the
 /// thread that started it.
 #[derive(Default)]
 pub struct Supervisor {

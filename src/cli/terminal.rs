@@ -57,7 +57,7 @@ impl Terminal {
     /// Detects whether the outputs are terminals. Respects `NO_COLOR`.
     pub fn new() -> Self {
         let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        // Variation selectors are invisible.
+        // The mark consists of Unicode variation selectors, which are invisible.
         let random = RandomState::new().hash_one(()).to_le_bytes();
         let colour_mark = random.iter().filter_map(|byte| char::from_u32(0xe0100 + u32::from(byte % 240))).collect();
         let out_is_terminal = io::stdout().is_terminal();
@@ -70,8 +70,9 @@ impl Terminal {
         }
     }
 
-    /// Prints one line to standard output. After an error, [`Terminal::has_failed`] is true, and the command's exit
-    /// status reports the error. A server or a write is not cut off in the middle.
+    /// Prints one line to standard output. An error does not end the command, so that a server or a write is not cut
+    /// off in the middle. Instead, [`Terminal::has_failed`] becomes true, and the exit status reports the error unless
+    /// it is a closed pipe.
     pub fn line(&self, text: &str) {
         if CARRIES_FILE.load(Ordering::Relaxed) {
             self.note(text);
@@ -193,7 +194,7 @@ impl Terminal {
     }
 }
 
-/// Returns a bar that is drawn by `template`. It shows only on a terminal, and only unless it `is_hidden`.
+/// Returns a progress bar in the style of `template`. It is shown only on a terminal, and never if `is_hidden`.
 #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
 pub(super) fn styled_bar(total: Option<u64>, template: &str, is_hidden: bool) -> ProgressBar {
     let style = ProgressStyle::with_template(template);

@@ -52,7 +52,7 @@ pub(super) struct Totals {
     pub(super) file_bytes: u64,
     /// The number of files that could not be read, and are not in the backup.
     pub(super) files_missing: u64,
-    /// The number of files with a later content than that of the backup's moment.
+    /// The number of files that the backup holds in a newer version than its snapshot lists.
     #[serde(default)]
     pub(super) files_newer: u64,
 }

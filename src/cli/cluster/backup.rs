@@ -128,7 +128,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
 
 /// Lets SIGINT and SIGTERM remove the unfinished file, which can be as large as all data.
 fn remove_on_signal(partial: PathBuf) {
-    // Without a handler, only the file stays behind.
+    // An error is ignored: without the handler, the only harm is that the unfinished file stays behind.
     let _ = on_stop_signal(move || {
         let _ = fs::remove_file(&partial); // it may have its final name already
         std::process::exit(130);
@@ -335,7 +335,7 @@ fn read_failure(answer: FileAnswer) -> ReadFailure {
     }
 }
 
-/// The pause between two repetitions of the hold, which lasts five minutes.
+/// The interval at which the hold is renewed. A hold expires after five minutes.
 const RENEW_AFTER: Duration = Duration::from_secs(30);
 /// How long the backup looks for a node that answers, and the pause between two attempts.
 const SEARCH_MAX: Duration = Duration::from_secs(60);
@@ -357,7 +357,7 @@ struct Hold {
 }
 
 impl Source {
-    /// With `is_live`, other clients may change the files.
+    /// `is_live` says that the cluster is running, so clients may change files. Only then is a hold needed.
     fn new(remote: Remote, nodes: (Vec<String>, Security), is_live: bool) -> Self {
         // The id needs to be only nearly unique. Two backups with the same id would release each other's hold early,
         // and then report the files that they lack.
@@ -369,7 +369,8 @@ impl Source {
     /// Makes the node take a snapshot. The hold comes first, so that no content that the snapshot lists is deleted in
     /// between.
     fn open_image(&mut self) -> Result<OpenImage, CliError> {
-        // A ring of the first format refuses the list. Its files are not in the catalog yet.
+        // A ring in the first storage format refuses to list its files, because they are not in the catalog yet. That
+        // error ends the backup. A node without a ring needs no hold.
         if let FileAnswer::NoRing = self.remote.files(FileRequest::List { after: Vec::new() })? {
             self.hold = None;
         }
@@ -391,7 +392,8 @@ impl Source {
         self.renew();
     }
 
-    /// A refused hold does not stop the backup, because the hash of each file shows a changed content.
+    /// Places or renews the hold, if that is due. A refusal does not stop the backup, because a changed content is
+    /// detected by its hash.
     fn renew(&mut self) {
         if let Some(hold) = self.hold.as_mut().filter(|it| it.renewed_at.is_none_or(|at| at.elapsed() >= RENEW_AFTER)) {
             hold.renewed_at = Some(Instant::now());
@@ -431,7 +433,7 @@ impl Source {
 impl Drop for Source {
     fn drop(&mut self) {
         if let Some(Hold { backup, .. }) = self.hold {
-            // Otherwise the hold ends by its time.
+            // If this release fails, the hold expires by itself.
             let _ = self.remote.files(FileRequest::Hold { backup, through: None });
         }
     }

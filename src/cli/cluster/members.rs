@@ -163,12 +163,12 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
     let (mut remote, mut members) = Remote::connect_within(&nodes, true, args.timeout)?;
     let mut has_ring = false;
     let member = loop {
-        // A node with a new disk does not know the ring at first.
+        // Remember that a ring was seen, because a node with a new disk does not know the ring at first.
         has_ring |= members.iter().any(|it| it.stores_files);
         let voters = members.iter().filter(|it| it.votes).count();
         // After a recovery, the ring still lists an earlier node with the same name or address.
         members.retain(|it| it.has_log);
-        // A new node may have the address of a dead member.
+        // Look among the running members first, because a new node may have the address of a dead member.
         let running = Vec::from_iter(members.iter().filter(|it| it.is_up).cloned());
         let lacks = match named(&running, &args.node).or_else(|_| named(&members, &args.node)) {
             Err(why) if waiting.since.elapsed() + PAUSE >= JOIN_TIMEOUT.min(args.timeout) => {
@@ -217,7 +217,8 @@ pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(),
         let members: Vec<ClusterMember> = remote.ask(&ClusterRequest::Members(false))?;
         let down: Vec<String> =
             members.into_iter().filter(|it| it.stores_files && !it.is_up).map(|it| it.name).collect();
-        // A rebalance would wait for these nodes, and would hold up the copies that their removal needs.
+        // Rebalance only if all nodes that store files are up. A rebalance would wait for those that are down, and
+        // would delay the copying that their removal needs.
         if down.is_empty() {
             (moved, stuck) = rebalance(&mut remote, &waiting)?;
             text += &format!(" {} moved.", counted(moved, "file"));
@@ -351,7 +352,8 @@ fn await_copies(
     }
 }
 
-/// Asks the member how far it is with its copies. See [`ClusterRequest::HasCopies`].
+/// Asks the member whether it has all the copies that it should store. Its answer uses only reports of other nodes that
+/// are at most `age` old. See [`ClusterRequest::HasCopies`].
 fn own_copies(remote: &mut Remote, member: &ClusterMember, age: Duration) -> Result<OwnCopies, CliError> {
     remote.ask(&ClusterRequest::HasCopies(member.id, age))
 }

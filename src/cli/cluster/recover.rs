@@ -96,7 +96,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
             })?;
         }
         drop(OpenFolder::open(dir, |node| _ = node.founds(group))?);
-        // With these addresses, the node would dial the old members.
+        // Delete the saved addresses. Otherwise the node would connect to the old members.
         let _ = fs::remove_file(dir.join(MEMBERS));
         let _ = fs::remove_file(dir.join(LAST_ADDRESSES));
     }
@@ -178,7 +178,8 @@ fn files(node: &Running) -> Result<(u64, Vec<String>), CallError> {
     if node.plan().component(chunk_store::NAME).is_none() {
         return Ok((whole, partial));
     }
-    // The store answers when a ring of an earlier release is converted, here only in memory.
+    // If the ring is of an earlier release, the chunk store answers only after converting it. Here, that conversion
+    // happens only in memory.
     let chunks = node.call(Inventory { after: None, limit: usize::MAX }, TIMEOUT)?;
     // A copy that has moved away counts, too: the ring takes it back when its holders are removed.
     let here: BTreeSet<PartId> = chunks.iter().map(|held| held.id).collect();
@@ -310,7 +311,8 @@ impl OldMembers {
                 list(&waiting, "and")
             ));
         }
-        // This directory may have missed new members, so a single node can have a majority behind it.
+        // Even one node that does not answer or admit this command is a reason to refuse: members may have joined since
+        // this directory was last written, and may form a majority with that node.
         (!closed.is_empty()).then(|| {
             format!(
                 "the cluster may still work: nodes run at the addresses of {}, and do not answer or admit this \
@@ -337,7 +339,7 @@ fn probe_address(name: &str, address: SocketAddr, security: &Security, cluster: 
         Some(false) => MemberState::Closed,
         Some(true) => {
             let nodes = (vec![address.to_string()], security.clone());
-            // Earlier versions tell no id.
+            // Earlier versions do not report a cluster id, so such a node counts as one of this cluster.
             let is_other = Remote::cluster_at(&nodes.0[0], security, PROBE_TIMEOUT).is_some_and(|id| id != cluster);
             match Remote::connect_within(&nodes, true, PROBE_TIMEOUT) {
                 Ok(_) if !is_other => MemberState::Majority,

@@ -11,7 +11,8 @@ use crate::runtime::transport::Security;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// Time for one request. A node works for half of it, and the ring reports on a drain after 20 s.
+/// The timeout of one request. A node works on a request for half of its timeout, and the ring needs 20 s to report on
+/// a drain.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(50);
 /// Time in which a node must list the members, even if it asks a majority.
 const LIST_TIMEOUT: Duration = Duration::from_secs(14);
@@ -28,7 +29,8 @@ impl Remote {
         Self::connect_within(nodes, needs_majority, LIST_TIMEOUT)
     }
 
-    /// Like [`Remote::connect`], for a command with a time limit. Each node gets that time.
+    /// Like [`Remote::connect`], for a command with a time limit. `limit` applies to each node separately, and is
+    /// capped at half of `LIST_TIMEOUT`.
     pub(super) fn connect_within(
         (addresses, security): &(Vec<String>, Security),
         needs_majority: bool,

@@ -139,7 +139,8 @@ fn check_empty(dir: &Path) -> Result<(), CliError> {
     }
 }
 
-/// Returns the access keys of the restored cluster.
+/// Builds the data directory of `node` in `dir`: loads the backup's snapshot, founds a new Raft group, and pushes the
+/// files into a new ring. Returns the access keys of the restored cluster.
 fn build(
     args: &Args,
     file: &File,
@@ -222,7 +223,7 @@ fn forget_ring(node: &Running) -> Result<(), CallError> {
     if matches!(catalog::answer(&reply), Answer::Overview(overview) if overview.is_open || overview.bytes > 0) {
         node.call(catalog::proposal(&Command::Clear), TIMEOUT)?;
     }
-    // Users of a map without a ring may use the prefix for their own keys.
+    // Delete the keys under `ring/` only if the map holds a ring. Otherwise, they may be a user's own keys.
     let has_ring = node.map().get("ring/topology", TIMEOUT)?.is_some();
     while has_ring
         && let keys = node.map().list("ring/", None, 128, Consistency::Linearizable, TIMEOUT)?.value.entries

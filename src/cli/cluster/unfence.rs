@@ -68,7 +68,8 @@ fn accept_copy(dir: &Path) -> Result<bool, CliError> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
         read => read.map_err(failed)?,
     };
-    // On an overlay, a file gets a new creation time when it is first opened for writing.
+    // Open the file for writing before its creation time is read: on overlayfs, the first such open gives the file a
+    // new creation time.
     let open: File = File::options().write(true).open(&file).map_err(failed)?;
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let Some(content) = vouch_for(&recorded, LogFiles::of(dir).created(WITNESS), now_ms) else { return Ok(false) };

@@ -47,7 +47,8 @@ pub(super) fn backup(args: &BackupArgs, terminal: &Terminal) -> Result<(), CliEr
     let cluster = target.cluster_id()?;
     let out = LineOutput::create(&args.file)?;
     let changes = BackupChanges { lines: out.hold()?, through: start, count: 0 };
-    // A slow reader of a pipe must not hold up the backup until the nodes have forgotten its changes.
+    // The nodes keep only recent changes, so a slow reader of a pipe could delay the backup until the changes that it
+    // needs are gone. So buffer the output for a pipe in a temporary file.
     let waiting = out.is_stream().then(|| out.hold()).transpose()?;
     let mut backup = Backup { target: &mut target, out, waiting, checksum: 0, changes };
     let bar = progress(None, "backup", args.at.json);

@@ -146,7 +146,7 @@ fn read_all(
     }
 }
 
-/// The names that lead to a value.
+/// The path of a field, as the names from the top of the document down to its value.
 type Field = Vec<String>;
 
 /// An export as a table. The documents are buffered in a temporary file, because the header needs the fields of all.

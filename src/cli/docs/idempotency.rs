@@ -45,7 +45,7 @@ pub(super) fn with_key_until(mut problem: Problem, until: KeyUntil) -> Problem {
 pub(super) struct KeyUntil(SystemTime);
 
 impl KeyUntil {
-    /// Returns the time for a key that is about to be sent for the first time.
+    /// Returns the expiry time of a key that is about to be sent for the first time.
     pub(super) fn of_new_key() -> Self {
         KeyUntil(SystemTime::now() + Duration::from_secs(600))
     }

@@ -207,7 +207,8 @@ fn read_json(what: &str, argument: &str, terminal: &Terminal) -> Result<Value, C
     let text = compact_json(what, &written)?;
     conversions.count_rounded(&written);
     conversions.lines().for_each(|line| terminal.note(&format!("in {what}: {line}")));
-    // The report of this conversion would count the operator `$regex` as a type that was kept.
+    // Convert with a separate `Conversions`, whose counts are not printed: they would list the operator `$regex` as a
+    // MongoDB type that was kept.
     let plain = import::Conversions::default().convert(&text);
     if plain != text {
         terminal.note(&format!("{what} is read as {}", differences::shortened(&plain, write_many::EXAMPLE_BYTES)));

@@ -76,7 +76,8 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
         )));
     }
     let index = stats["index"].as_u64().unwrap_or(0);
-    // The backed-up store may have gone on for long after the backup, so only its own log knows a safe index.
+    // The backed-up store may have given out many more revisions after the backup. Only if the target is that same log
+    // is the backup's index a safe bound. Any other store must be `LOST_ENTRIES_MAX` above it.
     let is_same_log = plan.cluster.is_some() && plan.cluster == target.cluster_id()?;
     let is_above = is_new || index >= plan.index.saturating_add(if is_same_log { 0 } else { LOST_ENTRIES_MAX });
     if !is_above && !args.reuse_revisions {
@@ -204,7 +205,7 @@ impl RestorePlan {
     }
 }
 
-/// Works out the list of collections that later versions write at the end of the file.
+/// For a backup of version 1, reconstructs the list of collections that later versions write at the end of the file.
 struct FirstVersion {
     collections: BTreeMap<String, Value>,
 }
@@ -413,7 +414,7 @@ struct Inserts<'a> {
     revisions: BTreeSet<u64>,
     /// The number of documents whose ids another client has taken, and the first names.
     taken: (u64, Vec<String>),
-    /// The routes of the indexes that exist before their documents.
+    /// The URL paths of the indexes that were created before the documents were inserted.
     early_indexes: Vec<String>,
 }
 

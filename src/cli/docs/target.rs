@@ -162,7 +162,8 @@ impl StoreArgs {
         self.check_exists().is_ok() || self.dir.as_ref().is_some_and(|dir| Layout::Node.other_in(dir).is_some())
     }
 
-    /// A mistyped directory must not pass for an empty store.
+    /// Fails if `--dir` holds neither a store nor a cluster of `docs up`, so that a mistyped directory is not taken for
+    /// an empty store.
     fn check_exists(&self) -> Result<(), CliError> {
         let is_missing = |dir: &&PathBuf| {
             [CLUSTER_FILE, crate::protocol::replicated_log::NAME]
@@ -294,7 +295,7 @@ impl StoreArgs {
 /// Does the work of `--create`, which comes before the first document is sent.
 pub(super) fn ensure_collection(client: &mut HttpClient, collection: &str) -> Result<(), Problem> {
     match client.create_collection(collection) {
-        // It exists, with options.
+        // The collection already exists, with other options than the defaults.
         Err(problem) if problem.code == "differs" => Ok(()),
         Err(problem) if problem.state == Effect::Unknown => Err(Problem {
             hint: "this run has only tried to create the collection: repeat the command, and keep any --key".into(),

@@ -175,7 +175,7 @@ pub(super) fn index(args: &IndexArgs, terminal: &Terminal) -> Result<(), CliErro
             .json(&json!({ "fields": joined(&args.fields), "unique": args.unique, "sparse": args.sparse }))
     };
     let reply = target.write(request, &args.idempotency)?;
-    // A store in this process would stop before the index is built.
+    // A store that was opened in this process stops with the command, so wait until it has built the index.
     let waits: bool = target.is_embedded() && !args.drop;
     let mut polls = std::iter::repeat_with(|| target.poll_index(&args.collection, &args.index).transpose());
     let built = waits.then(|| polls.find_map(|poll| poll)).flatten().transpose();

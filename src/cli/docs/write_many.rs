@@ -203,7 +203,7 @@ fn quoted(id: &str) -> String {
 /// How many documents a dry run shows, and how much of each.
 pub(super) const EXAMPLES_MAX: usize = 3;
 pub(super) const EXAMPLE_BYTES: usize = 400;
-/// What only the write itself can find out.
+/// The last line of a dry run. It names the checks that only the real write makes.
 pub(super) const UNCHECKED: &str =
     "dry run: nothing was changed. Unique indexes and the store's limits are checked only by the write";
 

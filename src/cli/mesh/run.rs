@@ -294,7 +294,7 @@ impl MeshRun<'_> {
                 Ok(MeshInput::Interrupt) => self.interrupted = true,
                 Err(_) => return,
             }
-            // The receiver does not look at the deadline while events wait, and they may never end.
+            // `recv_deadline` ignores the deadline while events are queued, and the queue may never become empty.
             if Instant::now() >= deadline {
                 return;
             }
@@ -323,7 +323,8 @@ impl MeshRun<'_> {
             ReportEvent::Stopped => node.stopped = true,
         }
         report.at_ms = self.elapsed_ms();
-        // At first, one line says that all are connected. For 4 nodes, there would be 12 lines.
+        // During the start, single connections are not printed: 4 nodes would give 12 lines. One line reports when all
+        // are connected.
         let is_detail = match &report.what {
             ReportEvent::Status { .. } | ReportEvent::Quiet { .. } => true,
             ReportEvent::Peer { standing: PeerState::Joined, .. } => !self.connected,

@@ -27,7 +27,7 @@ pub(super) fn run(
     json: bool,
     terminal: &Terminal,
 ) -> Result<(), CliError> {
-    // A wrong destination must be found before a view is used.
+    // Open the destination first, so that an unusable one is noticed before a view is spent.
     let viewer = match &command {
         PeerCommand::Inspect { file } => return inspect(file, json, terminal),
         PeerCommand::View { out: Some(path), .. } => Some(Viewer::open(Some(path))?),

@@ -36,7 +36,8 @@ pub(super) enum ControlMessage {
     Problem(Value, String),
     /// The last line of text after several items.
     Summary(String),
-    /// A picture of at most this number of bytes can be counted. The client makes room, and answers [`Ready`].
+    /// The next step counts a view, and sends a picture of at most this number of bytes. The client reserves the space,
+    /// and answers [`Ready`].
     Offer(u64),
     /// This number of bytes follows the line. The JSON and the text describe the view. The client answers [`Ready`].
     Picture(u64, Value, String),
@@ -117,7 +118,8 @@ Examples:
       Lets beta keep a copy
   nodewright peer grant --all --from beta
       Grants all waiting requests of beta")]
-    // A peer may still run the previous version, which would add the views and allow saving. It refuses this name.
+    // A running peer may still be of the previous version, whose `Grant` would add the views to those left, and allow
+    // saving. The new name makes that peer refuse the command.
     #[serde(rename = "GrantViewsLeft")]
     Grant {
         #[command(flatten)]

@@ -82,7 +82,8 @@ pub(super) fn run(options: PeerOptions, supervised: bool, json: bool, terminal: 
 
 fn accept(listener: &UnixListener, peer: &Arc<Peer>) {
     loop {
-        // Each client's thread holds a clone. Further clients wait in the socket's queue.
+        // Each client's thread holds a clone of `peer`, so the reference count limits the number of clients. Further
+        // clients wait in the socket's backlog.
         let client = (Arc::strong_count(peer) <= CLIENTS_MAX).then(|| listener.accept().ok()).flatten();
         let peer = peer.clone();
         match client {
@@ -126,7 +127,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A client may need this long for a slow disk, or to decode a picture.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The status of a request that has been made.
+/// The JSON `status` of a request for views that now waits for the owner's answer.
 const WAITING: &str = "waiting";
 
 /// The socket of a command's client. The command's thread and the thread for progress both write.

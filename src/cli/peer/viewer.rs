@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 const NOT_COUNTED: &str = "nothing was counted";
 const KEPT: &str = "the running peer keeps the view for the next look";
 
-/// The temporary file and the progress. The handler of Ctrl-C needs both.
+/// The temporary file and the current step of the view, shared with the Ctrl-C handler.
 #[derive(Default)]
 struct Shared {
     file: Option<OutputFile>,
@@ -127,7 +127,8 @@ impl Viewer {
 }
 
 impl Drop for Viewer {
-    /// The handler of Ctrl-C keeps the shared state alive, so the file does not go by itself.
+    /// Discards an unfinished file explicitly. The Ctrl-C handler keeps the shared state alive, so the file's own
+    /// `Drop` would not run.
     fn drop(&mut self) {
         lock(&self.shared).discard();
     }
@@ -145,7 +146,9 @@ fn create(path: &Path) -> io::Result<OutputFile> {
     }
 }
 
-/// A redirected standard output can be a regular file, too. But that file may have other content, or may only append.
+/// Returns whether `file` is a regular file that is written from its start, so that it may be filled with zeros and
+/// truncated. A redirected standard output can be a regular file too, but may have other content, or be opened for
+/// appending.
 fn is_new_file(file: &mut File) -> io::Result<bool> {
     let appends = rustix::fs::fcntl_getfl(&*file)?.contains(rustix::fs::OFlags::APPEND);
     Ok(file.metadata()?.is_file() && !appends && file.stream_position()? == 0)
@@ -205,7 +208,8 @@ struct Screen {
 
 impl Screen {
     fn show(Drawing(picture): &Drawing, caption: &str) -> Self {
-        // An Enter from before would close the picture at once, and the view would be spent. A pipe has no such queue.
+        // Discard pending input: an earlier Enter would close the picture at once, and the view would be spent. The
+        // error for a pipe, which has no such queue, is ignored.
         let _ = rustix::termios::tcflush(io::stdin(), rustix::termios::QueueSelector::IFlush);
         let (close, closed) = flume::bounded(1);
         std::thread::spawn(move || {

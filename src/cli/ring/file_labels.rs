@@ -41,7 +41,7 @@ fn time_in(labels: &Labels) -> Option<SystemTime> {
 fn mode_in(labels: &Labels) -> Option<u32> {
     let (text, is_file) = (labels.attributes.get(MODE)?, |mode: &u32| mode >> 12 == 0o10);
     let octal = u32::from_str_radix(text, 8).ok().filter(|mode| is_file(mode) || *mode <= 0o7777);
-    // s3fs writes the same label in decimal digits. Only one reading gives the type of a file.
+    // s3fs writes the same label in decimal. Only the right base gives the type bits of a regular file.
     octal.or(text.parse().ok().filter(is_file)).map(|mode| mode & 0o777)
 }
 

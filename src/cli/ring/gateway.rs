@@ -109,7 +109,8 @@ pub(super) fn start(
     token_file: Option<&PathBuf>,
     origins: Vec<WebOrigin>,
 ) -> Result<Gateway, CliError> {
-    // The nodes may listen on another address of this machine than loopback.
+    // The nodes run on this machine, but may listen on an address other than loopback. So allow plain connections to
+    // any address.
     let node_encryption = NodeEncryption::Plain;
     start_with(
         listen,

@@ -225,7 +225,8 @@ pub(super) struct RebuildArgs {
 
 pub(super) fn rebuild(args: &RebuildArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    // Without a leader, a node that still has its log would find nothing missing. A list needs a majority.
+    // Without a leader, a node that still has its log would find nothing to rebuild. So list the files first, which
+    // fails without a majority.
     let listed = target.or_fail(target.client.list("").next().transpose());
     let line = listed.and_then(|_| target.ask_line(&RingRequest::Rebuild)).map_err(|mut error| {
         error.message += ". If only a minority of the nodes has its log, run `nodewright cluster recover` first";

@@ -167,7 +167,8 @@ fn store(
     if args.size.is_some() && input.length().is_some() && args.files.iter().any(|path| path.as_os_str() != "-") {
         return Err(CliError::usage("--size is for standard input; a file has its own size (nothing was done)"));
     }
-    // A pipe can be sent only once, and a ring that is starting cannot tell what it has. So both wait for the ring first.
+    // Wait until the ring answers. A pipe can be sent only once, so its push cannot be retried, and `--skip-stored`
+    // needs to know what the ring has, which a starting ring cannot tell.
     if args.skip_stored || input.length().is_none() {
         let asked = repeat(args.at.timeout, stops, || stat_once(target, name));
         if let Some(error) = asked.err().filter(ClientError::is_temporary) {
@@ -496,7 +497,8 @@ fn store_local_file(
     let open =
         || InputFile::open(&file.path).map(|input| input.until(stops)).map_err(|it| ClientError::Local(it.message));
     let is_equal = |stat: &FileStat| has_root(open()?, &stat.root).map_err(|error| local(&file.path, error));
-    // The file may have grown since the attempt.
+    // Whether the stored file is what an earlier attempt has sent. The local file may have grown since, so only its
+    // start is compared.
     let is_own = |stat: &FileStat| -> Result<bool, ClientError> {
         Ok(stat.size >= file.bytes && has_root(open()?.take(stat.size), &stat.root).is_ok_and(|it| it))
     };

@@ -87,7 +87,7 @@ pub(super) fn download(
     mut arrived: impl FnMut(u64),
 ) -> Result<(), ClientError> {
     let publish = if replaces { output_file::publish } else { output_file::publish_new };
-    // The text comes from a server, and becomes part of a path.
+    // The hash comes from a server and becomes part of a path, so keep only hexadecimal digits.
     let root = String::from_iter(stat.root.chars().filter(char::is_ascii_hexdigit).take(16));
     let beside = |ending: &str| {
         let (mut path, mut number) = (scratch_file::with_ending(output, ending), 0_u64);
@@ -100,7 +100,7 @@ pub(super) fn download(
     let shared = beside(&format!(".{root}.partial"));
     let (mut file, partial) = match scratch_file::resume(&shared).map_err(|error| local(&shared, error))? {
         Some(file) => (file, shared.clone()),
-        // The other download may be suspended, so this one does not wait for it.
+        // Another download has locked the partial file. It may be suspended, so do not wait for it, and use a new file.
         None => scratch_file::create(&beside(".partial")).map_err(|it| local(output, it))?,
     };
     let here = |error| local(&partial, error);

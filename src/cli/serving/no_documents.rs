@@ -12,12 +12,13 @@ use std::time::Duration;
 
 /// The marker of a server without documents, an empty file.
 const MARK: &str = "no-documents";
-/// The mark of a server with documents, whose log may have none yet.
+/// The marker of a server with a document store. It is needed because the log may hold no document yet.
 const CONTRARY_MARK: &str = "has-documents";
 /// Time limit for a read of the log, and the pause after a failed one.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Removes the mark if the node `has_documents`. Otherwise sets it in the background.
+/// Updates the marker files. If the node `has_documents`, replaces `MARK` with `CONTRARY_MARK`. Otherwise creates
+/// `MARK` in the background.
 pub(super) fn update(running: &Running, dir: &Path, has_documents: bool) {
     let (node, mark) = (running.clone(), dir.join(MARK));
     // The mark only guards against a mistake, so the node also serves if the disk refuses the change.
@@ -39,7 +40,7 @@ pub(super) fn update(running: &Running, dir: &Path, has_documents: bool) {
     }
 }
 
-/// Refuses a marked folder, for a command that has only documents.
+/// Refuses a folder with the marker `no-documents`. For commands that run a document store and no other service.
 #[cfg(feature = "http")]
 pub(in crate::cli) fn check(dir: &Path) -> Result<(), crate::cli::CliError> {
     if !dir.join(MARK).exists() {
@@ -53,7 +54,8 @@ pub(in crate::cli) fn check(dir: &Path) -> Result<(), crate::cli::CliError> {
     )))
 }
 
-/// Refuses the folder of `node` if its log has data of others, but has never had documents. Programs leave no mark.
+/// Refuses the folder of `node` if its log has data of another service or program, but has never had documents. This
+/// covers users' programs, which leave no marker.
 #[cfg(feature = "http")]
 pub(in crate::cli) fn check_log(node: &Running, dir: &Path) -> Result<(), crate::cli::CliError> {
     use crate::base::id::Kind;

@@ -24,7 +24,8 @@ pub(in crate::cli) const OTHER_VARIABLES: [&str; 12] = [
     "SEEDS",
 ];
 
-// No option has a default for clap, which would hide the variables and the file. See `Config::or_default`.
+// No option has a clap default, because that value would override the environment variables and the configuration file.
+// Set defaults with `Config::or_default`.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Options of all servers")]
 pub(in crate::cli) struct ServerArgs {
@@ -129,7 +130,7 @@ impl ServerArgs {
     pub(in crate::cli) fn over(&self, file: Config) -> Config {
         let mut config = file.with_environment(&OTHER_VARIABLES);
         if !self.join.is_empty() {
-            // The file of the initial members also serves a node that joins them.
+            // A joining node may use the same configuration file as the initial members, so ignore the peers in it.
             config.remove("has_peers");
         }
         for (flag, key, text) in [
@@ -186,7 +187,7 @@ pub(in crate::cli) fn list(items: &[String]) -> Option<String> {
     (!items.is_empty()).then(|| items.join(","))
 }
 
-/// Returns the value of a flag with a duration. Flags know more units than keys.
+/// Formats the duration of a flag as a value for the configuration, in milliseconds.
 pub(in crate::cli) fn time(value: Option<Duration>) -> Option<String> {
     value.map(|value| format!("{}ms", value.as_nanos() as f64 / 1e6))
 }

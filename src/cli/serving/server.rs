@@ -23,7 +23,7 @@ pub(in crate::cli) struct Server {
     /// The command may add callbacks before the start.
     pub(in crate::cli) node: Node,
     wording: Wording,
-    /// The values as the node has got them.
+    /// The resolved configuration from which the node was built.
     config: Config,
     #[cfg(feature = "replicated_log")]
     _claim: Option<FolderClaim>,
@@ -95,7 +95,8 @@ impl Server {
             super::no_documents::update(&running, dir, self.config.has_part("documents"));
         }
         if let Some(dir) = log_dir.or_else(|| self.config.get("dir")) {
-            // A server must also start on a full disk, so that its users can delete data.
+            // Failing to write the addresses is only a warning: a server must also start on a full disk, so that its
+            // users can delete data.
             let unpublished =
                 |error: &std::io::Error| log::warn!("{}: {error}: clients need --at, not --dir", dir.display());
             self._published = self.access(&running, listen, &dir).publish(&dir).inspect_err(unpublished).ok();
@@ -105,7 +106,7 @@ impl Server {
 
     #[cfg_attr(not(feature = "pages"), allow(unused_variables, reason = "only pages have further addresses"))]
     fn access(&self, running: &Running, listen: String, dir: &Path) -> ServerAccess {
-        // A credential from a pipe cannot be read again.
+        // List only regular files, because a client could not read a credential from a pipe a second time.
         let readable = |path: PathBuf| std::path::absolute(path).ok().filter(|file| file.is_file());
         let file = |key: &str, default: &str| readable(self.config.get(key).unwrap_or_else(|| dir.join(default)));
         let documents: Option<WebAccess> = cfg_select! {
@@ -157,7 +158,7 @@ impl Server {
         let (joins, others) = (!list("join").is_empty(), [list("has_peers"), list("join")].concat());
         let (is_named, listen) = (config.has("name") || config.has("advertise"), config.listen_address());
         config.or_default("name", config.get("advertise").unwrap_or(listen.clone()));
-        // A mistake in the file may be the reason why a value is missing, so it comes first.
+        // Report mistakes in the configuration before missing values, because a mistake may be why a value is missing.
         let mut server = Server::new(&config)?;
         if !config.has_dir() {
             return Err(missing("dir", "the node's directory"));
@@ -207,7 +208,8 @@ impl Server {
         let running = self.start()?;
         let own_dir = dir.filter(|_| self.has_own_token);
         let ReadyMessage { facts, line } = up(&running);
-        // A supervisor reads one line only, and asks for its own login addresses.
+        // In text output, the login address is a second line. Omit it for a supervisor, which reads only one line, and
+        // requests login addresses itself.
         let page = page_login(&running).filter(|_| json || !supervised);
         if json {
             let mut all = Map::new();

@@ -145,7 +145,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let folder = match &args.out {
         Some(out) if files::is_folder(out) || covers.len() > 1 && !files::is_pipe(out) => Some(out),
         _ if covers.len() > 1 => return Err(CliError::usage("several covers need --out FOLDER")),
-        // A pattern must not give a file or a folder depending on the number of its matches.
+        // The covers come from a pattern or a folder with one match. Whether `--out` is a folder must not depend on the
+        // number of matches, so a new name without an extension counts as a folder here too.
         Some(out) if files::may_be_several(&args.covers, &covers) && !files::is_pipe(out) => {
             Some(out).filter(|out| out.extension().is_none() && !out.exists())
         }
@@ -210,7 +211,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if keeps_earlier {
         keep_earlier_results(&mut hidden, &places, &payload, &options, session.as_mut());
     }
-    // Only all parts together are of use.
+    // Check all output paths before the first write, because the payload can be extracted only from all parts together.
     places.iter().zip(&hidden).try_for_each(|(place, hidden)| check(place, hidden))?;
     for ((cover, place), hidden) in covers.iter().zip(&places).zip(&hidden) {
         terminal.line(&finish(cover, (place, keeps_earlier), hidden, args.json, terminal)?);

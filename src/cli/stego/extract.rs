@@ -115,7 +115,7 @@ fn finish(args: &Args, image: &Path, found: Extracted, place: Option<PathBuf>) -
     };
     let bytes = payload.bytes().len();
     match place.as_ref().filter(|place| !files::is_pipe(place)) {
-        // The sender has chosen the name.
+        // The user has not typed this path, and its name may come from the payload's sender. So replace no file.
         Some(place) if !args.force && args.out.as_ref() != Some(place) => {
             files::check_free(place, payload.bytes())?;
             files::write_new(place, payload.bytes())?;

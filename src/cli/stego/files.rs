@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 const PIPE: &str = "-";
 /// File extensions that count as images in a folder.
 const IMAGES: [&str; 8] = ["png", "jpg", "jpeg", "webp", "bmp", "gif", "tif", "tiff"];
-/// Files with these extensions count, too, unless another image has their name: the results would get one name.
+/// Files with these extensions also count as images, unless another image has the same stem: both would get the same
+/// output name.
 const RARE_IMAGES: [&str; 4] = ["jfif", "jpe", "apng", "dib"];
 const CONVERTED_IMAGES: [&str; 4] = ["heic", "heif", "hif", "avif"];
 const LEFT_OUT_NAMES_MAX: usize = 10;

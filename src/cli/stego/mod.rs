@@ -219,7 +219,8 @@ fn for_each(
                     Err(CliError::already_reported())
                 }
                 Err(CliError { message, .. }) if message.is_empty() => Err(CliError::already_reported()),
-                // The statuses of these commands have another meaning than those of a cluster's clients.
+                // Pass status 1 to `Outcomes`, which would read 3 and 4 as "unknown outcome" and "unreachable". Here
+                // they mean "nothing found" and "damaged". `first` keeps the real status.
                 Err(CliError { message, .. }) => Err(CliError::failed(format!("{name}: {message}"))),
             };
             outcomes.add(&name, outcome).unwrap_or_else(|error| terminal.complain(&error.message));

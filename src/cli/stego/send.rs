@@ -152,7 +152,7 @@ fn images(path: &Path, format: Format, terminal: &Terminal) -> Result<Vec<(Strin
     let found = files::expand(&arguments, files::Wanted::Covers, terminal)?;
     let images = covers::read_all(&arguments, found, false, terminal)?.into_iter().map(|(path, file)| {
         let name = files::shown(&path);
-        // A server's answer has no notes.
+        // A server's answer carries no notes about the cover, so compute them here.
         let notes = file
             .notes
             .into_iter()
@@ -206,7 +206,8 @@ impl SendPlan<'_> {
             client = client.token(token);
         }
         client = self.roots.iter().cloned().fold(client, StegoClient::trust);
-        // Clients that start together do not pause for the same times.
+        // The seed depends on the start time and the sender, so that clients that start together pause for different
+        // times.
         let mut random = fastrand::Rng::with_seed(self.base ^ sender as u64);
         for number in numbers {
             let request = self.base.wrapping_add(number);

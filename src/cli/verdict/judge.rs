@@ -39,8 +39,8 @@ impl Verdict {
 /// A problem found in a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// `lost`, `duplicated`, `out_of_order`, `created`, `silent`, `damaged` or
-    /// `unjudged`.
+    /// `lost`, `duplicated`, `out_of_order`, `created`, `silent`, `damaged` or `unjudged`. `nodewright mesh` also adds
+    /// `crashed` and `unquiet`.
     pub finding: &'static str,
     /// Name of the affected node; empty if there is no single node.
     pub node: String,
@@ -60,7 +60,7 @@ pub struct NodeTotals {
     pub up_throughout: bool,
     /// Whether the incarnation stopped on request.
     pub ended_well: bool,
-    /// Whether the others had ended their broadcasts by then.
+    /// Whether it stopped on request, and no peer broadcast after learning that it had left.
     #[serde(skip)]
     pub ran_at_the_end: bool,
     /// Its broadcasts.
@@ -144,7 +144,7 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
     failed |= created(incarnations, &sorted, &mut findings) | silent(histories, &sorted, &mut findings);
     let totals: Vec<_> = declared().map(|history| totals(histories, history)).collect();
     failed |= !lost.is_empty() || duplicated > 0 || late > 0;
-    // If no node ran until the end, nothing shows a lost message.
+    // If no incarnation stopped on request, a lost message cannot be detected, so the run must not pass.
     failed |= !totals.iter().any(|node| node.ended_well);
     let verdict = Verdict {
         verdict: if failed { "failed" } else { "ok" },
@@ -286,7 +286,8 @@ fn created(incarnations: &[NodeHistory], sorted: &[Vec<RecordedMessage>], findin
     any
 }
 
-/// Reports incarnations that ran until the end but heard no other node, although one of them broadcast and survived.
+/// Reports incarnations that stopped on request but delivered nothing from other nodes, although another node broadcast
+/// and also stopped on request.
 fn silent(histories: &Histories, sorted: &[Vec<RecordedMessage>], findings: &mut Findings) -> bool {
     let incarnations = histories.incarnations();
     let mut any = false;

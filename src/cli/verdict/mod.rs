@@ -1,5 +1,5 @@
 //! `nodewright verdict`: checks a run. Uses only the records on disk, not the nodes' memory or status reports.
-//! A *survivor* is an incarnation that was up at the end of the run.
+//! A *survivor* is an incarnation that did not crash: it stopped on request, usually at the end of the run.
 //!
 //! - **lost**: a node that was up for the whole run never delivered a required message. Every broadcast of a survivor
 //!   is required (validity). Uniform delivery also requires every message that any incarnation delivered, even a

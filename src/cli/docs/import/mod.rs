@@ -228,7 +228,8 @@ impl Source {
         let (named, first) = (Format::of_ending(&args.file), first_character(head));
         let is_json = match (args.format, first) {
             (Some(format), _) => format == Format::Json,
-            // Earlier releases wrote and read JSON under any name.
+            // An input that is empty or starts with `{` is JSON whatever the file's ending, because earlier releases
+            // wrote and read JSON under any name.
             (None, None | Some(b'{')) => true,
             (None, Some(first)) => named.map_or(first == b'[', |format| format == Format::Json),
         };
@@ -252,7 +253,8 @@ impl Source {
         let options = args.table.options(args.format, named, args.no_convert, args.id.clone());
         let start = table::sample(decoded(&mut input, args.encoding)).map_err(unreadable)?;
         let layout = table::Layout::find(&start, &options)?;
-        // Any text is a table of one column, also an error message that has come through a pipe.
+        // Any text parses as a table of one column, even an error message that came through a pipe. So accept one
+        // column only if an option or the file's ending indicates a table.
         if layout.width() == 1 && args.format.or(named).is_none() && !args.table.is_used() && args.id.is_none() {
             let why = "the file must be JSON or a table; for a table with one column, add --format csv";
             return Err(String::from(why).into());
@@ -401,7 +403,7 @@ impl Import<'_> {
         let ImportArgs { create, dry_run, collection, from, .. } = self.args;
         let Some(client) = self.client.as_deref_mut().filter(|_| *create && !dry_run) else { return Ok(()) };
         ensure_collection(client, collection).map_err(|problem| {
-            // Scripts read either `problem`, or the position and the key.
+            // Scripts read either `problem`, or the position and the key, so the JSON report has all of them.
             let status: u8 = status_of(&problem);
             self.stopped_by(*from, &problem.to_string(), status, Some(&problem))
         })
@@ -496,7 +498,8 @@ impl Import<'_> {
         } else {
             (self.key, self.key_until) = (Some(key), Some(until));
             problem.hint = "the last batch may be imported too; with its key, it takes effect only once".into();
-            // The next run finds these documents replaced already.
+            // Name the dropped fields now. If the batch was imported, the next run finds its documents replaced
+            // already, and cannot report them.
             problem.hint.extend(replacements.dropped().map(|fields| format!("; it drops {fields}")));
         }
         let start = problem.write.and_then(|write| self.pending.get(write)).map_or(first, |it| it.read.start);
@@ -568,7 +571,7 @@ impl Import<'_> {
             }
             (report["key"], report["key_until"]) = (key.clone().into(), until.clone().into());
             self.terminal.json(&report);
-            // Otherwise, only the text can tell how to continue.
+            // If the JSON report could not be printed, go on to the error message, which also says how to continue.
             if !self.terminal.has_failed() {
                 return CliError { status, message: String::new() };
             }

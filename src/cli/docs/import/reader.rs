@@ -108,7 +108,8 @@ impl<R: Read> DocumentReader<R> {
         }
     }
 
-    /// Returns the position of the first unread byte. After an error, the faulty document starts there.
+    /// Returns the position of the first unread byte, or `from` as long as the reader has not met that position. After
+    /// an error, the faulty document starts there.
     pub(super) fn position(&self) -> Position {
         if self.has_met_from { self.position } else { self.from }
     }
@@ -177,7 +178,8 @@ impl<R: Read> DocumentReader<R> {
         if self.converts || self.id_field.is_some() {
             text = conversions.quote_id(text);
         }
-        // The server refuses an oversized request as a whole, and cannot name the document.
+        // Validate the document here: the server would refuse an oversized request as a whole, and could not name the
+        // document.
         let document = Document::from_compact(&text).map_err(|error| error.to_string())?;
         self.consume(length);
         Ok(ReadDocument { start, document, conversions })

@@ -11,12 +11,13 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
 
-/// The most ids in one query; all releases take so many.
+/// The maximum number of ids in one query. Servers of all releases accept this many.
 const IDS_MAX: usize = 500;
 /// The most dropped fields that a report names.
 const FIELDS_MAX: usize = 100;
 
-/// The ids of the input so far, and whether each was no string. A hash stands for the id, so a document takes few bytes.
+/// The ids of the input so far, each with whether it was converted to a string. Only a hash of the id is kept, to save
+/// memory.
 #[derive(Default)]
 pub(super) struct SeenIds(HashMap<u64, bool>);
 

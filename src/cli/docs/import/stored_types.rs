@@ -18,14 +18,15 @@ pub(super) fn compare(
 ) -> Result<(), Problem> {
     // No filter can name a field with a very long name.
     let columns = Vec::from_iter(table.typed_fields().filter_map(|(name, path, kind)| {
-        // `$type` also accepts an array with such an element.
+        // `$type` also matches an array that has an element of that type, so arrays need a test of their own.
         let tests = [json!({ "$ne": null, "$not": { "$type": kind } }), json!({ "$type": "array" })];
         let differs = Filter::parse(&json!({ "$or": tests.map(|test| json!({ path.to_string(): test })) })).ok()?;
         Some((name, path, kind, differs))
     }));
     for columns in columns.chunks(TERMS_MAX / 3) {
         let mut open = Vec::from_iter(columns);
-        // Each round asks for documents that differ in any open column, and closes these columns. A round without one is the last.
+        // `open` holds the columns without a note so far. Each round asks for documents that differ in any of them, and
+        // removes the columns that differ. The loop ends after a round that removes none.
         let mut settled_some = true;
         while settled_some && !open.is_empty() {
             let (any, before) = (json!({ "$or": Vec::from_iter(open.iter().map(|it| it.3.to_json())) }), open.len());

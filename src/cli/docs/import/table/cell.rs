@@ -42,13 +42,14 @@ pub(super) enum DateOrder {
 /// A cell that is a number.
 #[derive(PartialEq, Debug)]
 pub(super) struct Numeral<'c> {
-    /// `None` for an integer beyond 64 bits, and beyond the range of doubles.
+    /// `None` for an integer beyond 64 bits, or for another number beyond the range of doubles.
     pub(super) value: Option<Number>,
     /// The digits after the decimal mark.
     pub(super) fraction: &'c str,
     /// Whether `value` is another number than the cell.
     pub(super) is_rounded: bool,
-    /// Why the cell may be more than a number. Continues a sentence about the cell.
+    /// Why the cell may be meant as text, such as a code. The words continue a sentence about the cell: "has a leading
+    /// zero".
     pub(super) doubt: Option<&'static str>,
 }
 
@@ -165,8 +166,8 @@ fn is_number(cell: &str) -> bool {
     [Decimal::Point, Decimal::Comma].iter().any(|decimal| number(cell, *decimal).is_some())
 }
 
-/// Splits `5,00 €`, `12%`, `-$5.00` or `CHF 5` into the number and its unit. Any other cell comes back whole, with an empty
-/// unit. SpecialChars that change the value, as in `(5.00)`, `5-` and `<5`, are no units.
+/// Splits `5,00 €`, `12%`, `-$5.00` or `CHF 5` into the number and its unit. Any other cell comes back whole, with an
+/// empty unit. Signs that change the value, as in `(5.00)`, `5-` and `<5`, are not units.
 pub(super) fn without_unit(cell: &str) -> (Cow<'_, str>, &str) {
     let is_currency = |sign: char| matches!(sign, '$' | '¢'..='¥' | '฿' | '\u{20a0}'..='\u{20cf}');
     let is_of_unit = |sign: char| sign.is_alphabetic() || is_currency(sign) || "%‰°/²³".contains(sign);

@@ -86,7 +86,7 @@ impl ColumnType {
 /// Returns the content of `="007"` and of `'=1+1`. Programs write these to keep a spreadsheet from changing a text.
 fn marked_text(cell: &str) -> Option<&str> {
     let formula = cell.strip_prefix("=\"").and_then(|rest| rest.strip_suffix('"')).filter(|text| !text.contains('"'));
-    // The first apostrophe of `'@home'` has a partner.
+    // In `'@home'`, the apostrophes are a pair of quotation marks, so the first one is not an escape.
     let is_quotation = || cell.ends_with('\'') && cell.matches('\'').count().is_multiple_of(2);
     formula.or_else(|| from_spreadsheet(cell).filter(|_| !is_quotation()))
 }

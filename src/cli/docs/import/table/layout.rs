@@ -33,7 +33,7 @@ pub(in crate::cli::docs::import) struct Layout {
 
 impl Layout {
     pub(in crate::cli::docs::import) fn find(sample: &str, options: &Options) -> Result<Self, String> {
-        // Excel reads such a first line, so programs write one.
+        // Excel takes the delimiter from a first line such as `sep=;`, so some programs write one.
         let stated = sample.strip_prefix("sep=").map(str::as_bytes).and_then(|rest| match rest {
             [delimiter, b'\r' | b'\n', ..] if !b"\"\r\n".contains(delimiter) => Some(*delimiter),
             _ => None,
@@ -250,7 +250,7 @@ fn find_delimiter(sample: &str, dialect: Dialect, is_named_tsv: bool, notes: &mu
     let free = DELIMITERS.into_iter().filter(|delimiter| dialect.special.all().all(|sign| sign != *delimiter));
     let mut splits = Vec::from_iter(free.filter_map(|delimiter| Split::new(sample, Dialect { delimiter, ..dialect })));
     if is_named_tsv {
-        // Only a file without tabs that is plainly CSV has the wrong ending.
+        // The file is named as TSV. Accept another delimiter only if the sample has no tabs, and is clearly CSV.
         splits.retain(|it| {
             !sample.contains('\t') && it.fitting == it.rows && !(it.delimiter == b',' && is_prose(sample))
         });

@@ -89,7 +89,7 @@ impl TableArgs {
             columns: lists::joined(&self.columns),
             lacks_header: self.no_header,
             is_named_tsv: given.or(named) == Some(Format::Tsv),
-            // Two quotes always stand for one.
+            // A doubled quote always stands for one quote, so an escape that equals the quote is not needed.
             special: SpecialChars { quote, escape: self.escape.filter(|it| Some(*it) != quote), comment: self.comment },
         }
     }
