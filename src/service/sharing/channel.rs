@@ -35,7 +35,7 @@ const RECORD_BYTES_MAX: usize = 65_535 - TAG_BYTES;
 const UNAUTHENTICATED_BYTES_MAX: usize = 4 << 10;
 const MESSAGE_BYTES_MAX: usize = PIECE_BYTES as usize + UNAUTHENTICATED_BYTES_MAX;
 const READ_WINDOW_BYTES: u64 = 64 << 10;
-/// While a long message arrives, its sender gets an empty record at this interval, as a keep-alive.
+/// While a long message arrives, the receiver sends an empty record at this interval, as a keep-alive.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The reason why a channel cannot be used any longer.
@@ -92,7 +92,7 @@ impl ChannelCodec {
         self.transport.as_ref().map(|(_, hash)| *hash)
     }
 
-    /// Accepts large messages from now on.
+    /// Raises the size limit for incoming messages. Call it when the caller is authenticated as a member.
     pub fn trust(&mut self) {
         self.message_bytes_max = MESSAGE_BYTES_MAX;
     }
@@ -191,7 +191,8 @@ impl Channel {
             StreamInput::Opened { .. } => cx.stream(self.stream, StreamOp::Grant(READ_WINDOW_BYTES)),
             StreamInput::Writable(bytes) => {
                 self.writable += bytes;
-                // A socket accepts a few bytes even if the other side is dead. Only a long write shows progress.
+                // A socket buffers a few bytes even if the other side is dead. So new write credit counts as a sign of
+                // life only while output is waiting for it.
                 if !self.codec.outgoing.is_empty() {
                     self.last_progress = cx.now();
                 }
@@ -318,7 +319,8 @@ pub(super) struct Listener {
     pub(super) key: Option<Secret>,
     entropy: Entropy,
     channels: BTreeMap<StreamId, IncomingChannel>,
-    /// Channels of members count as busy, so unauthenticated callers can displace only each other.
+    /// The limit on connections, which evicts idle ones first. Channels of members always count as busy, so
+    /// unauthenticated callers can displace only each other.
     limit: ConnectionLimit<StreamId>,
     malformed: u64,
 }

@@ -93,7 +93,7 @@ pub struct PersonKeys {
     pub id: PersonId,
     /// Other people seal shares and title keys for this key.
     pub sealing: ExchangeKey,
-    /// The person's peers prove this key when they accept a connection.
+    /// The static key of the Noise handshake, with which the person's peers authenticate when they accept a connection.
     pub link: ExchangeKey,
 }
 

@@ -24,13 +24,16 @@
 //! | term | meaning |
 //! |---|---|
 //! | circle | a group of people who see each other's names and titles. A cluster can have several |
-//! | profile | the directory of one peer, with its person's keys |
+//! | profile | the folder on disk of one peer, with its person's keys |
 //! | body | a picture as it is stored and transferred: encrypted, and perhaps hidden in a *cover* image |
 //! | copy | a body that the cluster keeps in its file ring, so that viewers can fetch it while the owner is offline |
 //! | grant | the owner's signed permission for one viewer and one picture |
 //! | loan | the directory's record of the newest grant, with the count of used views |
 //! | look | one attempt to display a picture. For a borrowed picture it uses one view |
 //! | ticket | the number of a view |
+//! | kept view | a view that is counted but not displayed yet. The peer holds the picture in memory for the next look |
+//! | mirror | a peer's local copy of the directory's records that its person may see |
+//! | sealed file | a body on a peer's disk. In the folder `borrowed`, the viewer's grant follows the body |
 //!
 //! # Parts
 //!
@@ -41,7 +44,7 @@
 //! | [`records`], [`wire`], [`error`] | the directory's content; the protocol between peers and nodes; the errors |
 //! | [`channel`] | encrypted connections, and the authentication of callers |
 //! | [`secret`], [`identity`], [`titles`] | symmetric keys; a person's keys and signatures; the encryption of names and titles |
-//! | [`invitation`], [`sealed_file`] | the two formats that people see |
+//! | [`invitation`], [`sealed_file`] | the two formats that users handle: invitation texts, and borrowed files |
 //! | [`metadata`] | removes from an image file what its owner does not see |
 //! | [`api`] | does I/O: the builder call, the handle `Peer`, and the watched folder |
 //! | `pages` | does I/O: the peer's web page. Needs the feature `pages` |

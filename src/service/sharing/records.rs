@@ -113,7 +113,8 @@ pub enum RequestStatus {
     Waiting,
     /// The owner has granted views.
     Granted,
-    /// The owner has denied the request, or has withdrawn the picture.
+    /// The owner has denied the request or withdrawn the picture, or the owner or the viewer was removed from the
+    /// circle.
     Denied,
     /// The person who asked has taken the request back.
     TakenBack,
@@ -209,7 +210,7 @@ pub enum GrantStatus {
 pub struct Loan {
     pub grant: Signed<Grant>,
     pub status: GrantStatus,
-    /// Time of the last change of the status.
+    /// Time of the newest grant, or of the last change of the status if that is later.
     pub since: u64,
     /// Number of opened views. The number never falls.
     pub used: u32,
@@ -247,9 +248,8 @@ impl Loan {
     /// loan is still as the owner has seen it. The next number would not do, because a revocation does not change the
     /// signed version. So the step to the new version encodes the loan's status and the time of its last change.
     ///
-    /// Returns `None` after 32,768 or more such grants: versions must rise, and leave room for peers that only add 1.
-    ///
-    /// Versions must rise, and leave room for peers that count on. So there is none after 32,768 or more guarded grants.
+    /// Returns `None` if the version would reach 2^31, which takes 32,768 or more such grants: versions must rise, and
+    /// leave room for peers that only add 1.
     pub fn guarded_version(&self) -> Option<u32> {
         const STEP_MIN: u32 = 1 << 15;
         let seen: u32 = (self.since % 2048) as u32 * 8 + self.status as u32;

@@ -13,7 +13,7 @@ pub enum PeerRequest {
     /// The first request of each connection.
     Hello(Box<Signed<Hello>>),
     Command(Box<Signed<Command>>),
-    /// Asks a majority for the position of the newest record that the person may see.
+    /// A linearizable read of the feed position of the newest change that the person may see.
     Position,
     /// Reads the records that changed after the cursor. With `wait`, the node waits a few seconds for a change.
     Changes {
@@ -151,7 +151,7 @@ pub enum Action {
         device: DeviceId,
         has_file: bool,
     },
-    /// `generation` belongs to the title key in the invitation.
+    /// Registers an invitation. `generation` is the generation of the title key in it, and must be the current one.
     Invite {
         terms: InvitationTerms,
         generation: u32,

@@ -124,7 +124,7 @@ fn run(input: &str, output: &str, dir: &Path) -> io::Result<()> {
         return Ok(());
     }
     let errors = String::from_utf8_lossy(&fs::read(errors)?).into_owned();
-    // The message may quote the file.
+    // The message may quote bytes of the untrusted file, so shorten it and replace unprintable characters.
     let message = errors.lines().next().unwrap_or("no message").trim().trim_end_matches('.').chars();
     let shown =
         message.take(MESSAGE_CHARACTERS_MAX).map(|c| if c.is_ascii_graphic() || c.is_alphabetic() { c } else { ' ' });

@@ -140,7 +140,7 @@ impl PreparedCover {
         }
         write(&mut self.carriers)?;
         self.cover.layout.scatter(&self.carriers, self.view == CarrierView::Raw, &mut self.cover.pixels);
-        // Writing the image needs the memory.
+        // Free the carriers now, because encoding the image needs their memory.
         self.carriers = Vec::new();
         Ok(())
     }
@@ -213,7 +213,8 @@ pub fn embed_over(
         return Ok(vec![StegoImage { image, notes: prepared.cover.notes, stored_bytes, capacity }]);
     }
     let stored = EncodedPayload::of(payload)?;
-    // Decode one cover at a time, and keep only the capacities of the other covers.
+    // Keep at most one decoded cover in memory. A single cover is decoded once. Several covers are decoded twice: here
+    // for their capacities, and below for the embedding.
     let mut first = (covers.len() == 1).then(|| prepare(covers[0], options)).transpose()?;
     let capacities: Vec<u64> = match &first {
         Some(prepared) => vec![prepared.capacity(options) as u64],

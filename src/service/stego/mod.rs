@@ -41,7 +41,7 @@
 //! # }
 //! ```
 //!
-//! Sources: see `lsb` for the embedding method. Argon2id is RFC 9106, and HKDF is RFC 5869.
+//! Sources: see `base/lsb` for the embedding method. Argon2id is RFC 9106, and HKDF is RFC 5869.
 
 #[cfg(feature = "stego_service")]
 pub mod api;

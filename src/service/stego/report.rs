@@ -213,8 +213,8 @@ fn ln_gamma(mut x: f64) -> f64 {
     shift + (x - 0.5) * x.ln() - x + 0.5 * std::f64::consts::TAU.ln() + 1.0 / (12.0 * x) - 1.0 / (360.0 * x.powi(3))
 }
 
-/// Regular minus singular groups of four under the mask 0 1 1 0, and under its
-/// negative; samples first flipped by `flip`.
+/// For RS analysis: returns the fraction of regular minus the fraction of singular groups of four samples, under the
+/// mask 0 1 1 0 and under its negative. Each sample is first XORed with `flip`.
 fn balances(plane: &[u8], width: usize, flip: u8) -> (f64, f64) {
     let (mut plus, mut minus, mut groups) = (0i64, 0i64, 0u64);
     let rough = |g: [i16; 4]| (g[0] - g[1]).abs() + (g[1] - g[2]).abs() + (g[2] - g[3]).abs();

@@ -63,7 +63,8 @@ struct CachedKey {
 
 /// A password in use. Wiped when dropped.
 pub struct PasswordSession {
-    /// The byte sequences that stand for the password. The first one seals; all are tried for opening.
+    /// The encodings of the password, such as its Unicode forms NFC and NFD. Embedding uses the first; extraction tries
+    /// all.
     forms: Vec<Zeroizing<Vec<u8>>>,
     cost: Cost,
     write_salt: Option<[u8; 16]>,

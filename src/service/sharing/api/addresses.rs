@@ -1,4 +1,5 @@
-//! The addresses of a peer and of its own cluster. The profile remembers them, because invitations and routers name them.
+//! The addresses of a peer and of its own cluster. The profile stores them, because invitations and the port forwarding
+//! of routers depend on them staying the same.
 
 use super::options::PeerOptions;
 use super::profile_folder::replace;
@@ -13,7 +14,7 @@ const LOOPBACK: &str = "127.0.0.1:0";
 /// The cluster's port is this far above the peer's port. The next ports often belong to other peers of the machine.
 const CLUSTER_PORT_DISTANCE: u16 = 100;
 
-/// The settings with the same names.
+/// The addresses in use. Each field means the same as the setting of `PeerOptions` with its name.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Addresses {
     listen: Option<String>,
@@ -67,7 +68,8 @@ impl Addresses {
         }
     }
 
-    /// `cluster` is the address on which the own cluster has started.
+    /// Saves the addresses in the profile, for the next start. `cluster` is the address that the peer's own cluster has
+    /// bound, if the peer runs one.
     pub(super) fn remember(&self, profile: &Path, cluster: Option<SocketAddr>) -> Result<(), SharingError> {
         let host = host_and_port(&self.cluster_listen()).0.to_owned();
         let cluster_listen = cluster.map(|cluster| format!("{host}:{}", cluster.port()));
@@ -92,7 +94,8 @@ impl Addresses {
     pub(super) fn cluster_advertise(&self, port: u16) -> String {
         let listen = self.cluster_listen();
         let (host, outer_port) = self.advertise().map_or((host_and_port(&listen).0, 0), host_and_port);
-        // A router that shifts the peer's port is expected to shift the cluster's port alike.
+        // If a router forwards another outer port to the peer's port, assume that the cluster's outer port has the same
+        // offset. This applies only while the cluster uses its default port.
         let is_default = cluster_port(host_and_port(self.listen()).1) == Some(port);
         let port = cluster_port(outer_port).filter(|_| is_default).unwrap_or(port);
         self.cluster_advertise.clone().unwrap_or_else(|| format!("{host}:{port}"))
@@ -113,7 +116,8 @@ fn cluster_port(peer_port: u16) -> Option<u16> {
     peer_port.checked_add(CLUSTER_PORT_DISTANCE).filter(|_| peer_port != 0)
 }
 
-/// The port is 0, which asks for any free port, if the address has none. `PeerAddr` would refuse both.
+/// Splits an address. A missing port gives 0, which asks for any free port. `PeerAddr` is not used here, because it
+/// refuses both a missing port and port 0.
 fn host_and_port(text: &str) -> (&str, u16) {
     let (host, port) = address::split(text);
     port.and_then(|port| port.parse().ok()).map_or((text, 0), |port| (host, port))

@@ -30,7 +30,7 @@ settings! {
     }
 }
 
-/// The sharing directory in this directory, with the default settings.
+/// Converts a path into the default settings, with that path as `dir`.
 impl<P: Into<PathBuf>> From<P> for Sharing {
     fn from(dir: P) -> Self {
         Sharing::default().dir(dir)
@@ -42,7 +42,7 @@ pub(super) const PART: PartId = PartId::new(80, "sharing");
 /// The sharing directory of a node.
 pub(super) struct DirectoryPart {
     pub(super) settings: Sharing,
-    /// The source of keys.
+    /// The random number generator from which keys are made.
     pub(super) entropy: Entropy,
     /// The builder call that has added the directory.
     pub(super) call: String,

@@ -5,12 +5,12 @@
 //! | the file of a picture | the picture |
 //! |---|---|
 //! | is in another folder than before, with the same name and content | belongs to that folder from now on |
-//! | has new metadata only | stays, and the history has the new content |
+//! | has new metadata only | stays, and the history records the hash of the new content |
 //! | has new content | is withdrawn when the new content is published, unless it is absent |
-//! | is not among the files that have taken the place of all earlier ones | is absent, also if another file has its name |
+//! | is missing after all files of the folder were replaced | is absent, even if another file has its name |
 //! | was not seen since the folder was replaced or emptied | is *absent*: it stays until the owner withdraws it |
 //! | is gone, and files of other pictures are still there | is withdrawn |
-//! | is gone, and was the last such file in this very directory | is withdrawn |
+//! | is gone, and was the last picture file of a directory that was not replaced | is withdrawn |
 //! | is gone together with all others | is absent |
 
 use crate::service::sharing::identity::PictureId;
@@ -37,13 +37,13 @@ impl FolderHistory {
         history
     }
 
-    /// Returns the source of a picture with the current content.
+    /// Returns `source` with the hash of the file's current content, if the history has recorded an edit of the file.
     pub(super) fn present(&self, picture: PictureId, source: SourceFile) -> SourceFile {
         SourceFile { content: self.edited.get(&picture).copied().unwrap_or(source.content), ..source }
     }
 }
 
-/// The knowledge about one file.
+/// What the watcher knows about the content of one file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum FileContent {
     /// The file is being written, or has just vanished. Editors remove a file for a moment while they save it.
@@ -62,15 +62,15 @@ pub(super) struct FolderScan<'a> {
     pub(super) was_seen: &'a dyn Fn(u64) -> bool,
     /// Whether other files have taken the place of all earlier ones since the last plan.
     pub(super) is_replaced: bool,
-    /// The names and new contents for which the cluster has just lacked room. Their outdated pictures must go first, and
-    /// nothing is published meanwhile.
+    /// The files, as hashes of name and content, whose publication has just failed for lack of room. The plan withdraws
+    /// their outdated pictures to make room, and publishes nothing while this set is not empty.
     pub(super) without_room: &'a BTreeSet<(u64, u64)>,
 }
 
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(super) struct FolderPlan {
     pub(super) withdraw: Vec<PictureId>,
-    /// By name.
+    /// The files to publish, by the hash of their name.
     pub(super) publish: BTreeMap<u64, SourceFile>,
     /// Absent pictures, and pictures whose files did not move along with their folder.
     pub(super) without_file: Vec<PictureId>,

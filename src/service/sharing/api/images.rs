@@ -77,7 +77,8 @@ pub(super) fn for_viewers(file: Bytes, keeps_metadata: bool, converter: &Convert
         Some(format) => converter.convert(&file, format).map_err(SharingError::BadPicture)?.into(),
         None => file,
     };
-    // The search for the last pixel takes time for each pixel.
+    // Check the pixel limit first: the steps below search for the end of the pixel data, which takes time in proportion
+    // to the number of pixels.
     if let Err(error @ stego::Error::TooManyPixels { .. }) = Cover::decoded_bytes(&file, &ImageLimits::PHOTOS) {
         return Err(SharingError::BadPicture(explain(error)));
     }

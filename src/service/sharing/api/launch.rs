@@ -114,7 +114,9 @@ fn new_profile(options: &PeerOptions, invitation: Invitation) -> Result<Profile,
     Ok(Profile::new(&name, invitation, &mut system_entropy()?))
 }
 
-/// A new invitation replaces an invitation that has ended, or that never worked. The person's keys never change.
+/// Returns the saved profile with a new invitation, which replaces one that has ended or never worked. The person's
+/// keys never change. Fails if the invitation is for a device of another person, or for another circle although the
+/// profile already has one (`has_circle`).
 fn with_new_invitation(saved: Profile, invitation: Invitation, has_circle: bool) -> Result<Profile, SharingError> {
     let is_same_circle = (saved.invitation.cluster, saved.invitation.circle) == (invitation.cluster, invitation.circle);
     if has_circle && !is_same_circle || matches!(&invitation.invited, Invited::Device(seed) if *seed != saved.seed) {
@@ -161,7 +163,8 @@ fn start_node(
         .map_err(|error| local(explain(&error, "'listen'")))
 }
 
-/// Returns the text of an error, with the peer's `settings` in place of the builder call that moves a node.
+/// Returns the text of an error, for the user of a peer. The original advises the builder call that sets a node's
+/// listening address, so the names of the peer's `settings` replace that call.
 fn explain(error: &StartError, settings: &str) -> String {
     error.to_string().replace(LISTEN_CALL, settings)
 }

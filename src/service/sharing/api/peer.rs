@@ -144,7 +144,7 @@ impl Peer {
         loop {
             let left = || self.timeout.saturating_sub(begin.elapsed());
             match self.nodes.node.call(PeerOperation::Refresh, left()) {
-                // One attempt waits only briefly for the catalog to follow the answer.
+                // An attempt can end as `Unreachable` before the timeout is over, so retry while time is left.
                 Err(SharingError::Unreachable) if left() > REFRESH_PAUSE => std::thread::sleep(REFRESH_PAUSE),
                 Err(SharingError::Unknown) => return Err(SharingError::Unreachable), // a refresh changes nothing
                 outcome => return outcome,
@@ -378,13 +378,14 @@ impl Peer {
 
     /// Repeats a refused operation after a refresh, because an old catalog may have caused the refusal.
     fn with_fresh_catalog<T>(&self, operation: impl Fn() -> Result<T, SharingError>) -> Result<T, SharingError> {
-        // A refresh can hang. A caller that has given up meanwhile may have revoked, or repeated its grant.
+        // A refresh can take so long that a remote caller gives up, and then revokes the grant or sends it again. So
+        // check before each attempt that the caller still waits.
         let operation = || match &self.caller {
             Some((caller, _)) if !caller.is_waiting() => Err(SharingError::Unreachable),
             _ => operation(),
         };
         match operation() {
-            // A second click on a picture that is being opened must not use a second view.
+            // Do not retry after `Busy`: a second click on a picture that is being opened must not use a second view.
             Err(SharingError::Refused(refusal)) if refusal != Refusal::Busy => {
                 self.refresh().and_then(|()| operation())
             }

@@ -34,9 +34,10 @@ const SKIPPED_PAUSE: Duration = Duration::from_secs(600);
 const SKIPPED_LISTED_MAX: usize = 100;
 /// A file counts as gone only after this time. Editors and copying programs remove a file while they replace it.
 const GONE_AFTER: Duration = Duration::from_secs(3);
-/// A new version with this many zeros in a row may be a stalled copy, whose program has set the file's length first.
+/// A changed file with this many zeros in a row may be a stalled copy: some programs set a file's length before they
+/// write its content.
 const ZEROS: [u8; 256] = [0; 256];
-/// Such a version counts after this time, because its picture may really have a black area.
+/// A changed file with a run of `ZEROS` is accepted after this time, because its picture may really have a black area.
 const UNFINISHED_FOR: Duration = Duration::from_secs(120);
 /// Browsers, editors and copying programs give these endings to unfinished files and to backups.
 const TEMPORARY_ENDINGS: [&str; 16] = [
@@ -70,7 +71,8 @@ struct Listing {
 enum WatchedFile {
     /// The last scan found a new stamp.
     Changing,
-    /// Since this time, the file of a picture has had other content, which has a run of zeros.
+    /// The file of a published picture has new content with a run of zeros, so it may be half written. Holds the hash
+    /// of that content, and the time at which it was read.
     Unfinished(u64, Instant),
     /// The hash of the content.
     Read(u64),
@@ -147,7 +149,7 @@ impl WatchedFolder {
         thread::Builder::new().name("nw-peer-folder".into()).spawn(watch).map(drop).map_err(local)
     }
 
-    /// Hidden files are left out.
+    /// Lists the entries of the folder, without hidden files.
     fn list(&self) -> io::Result<Listing> {
         let identity =
             || fs::metadata(&self.dir).map(|metadata| (metadata.dev(), metadata.ino(), metadata.created().ok()));
@@ -170,7 +172,8 @@ impl WatchedFolder {
             };
             entries.push((name, stamp));
         }
-        // Otherwise an empty mount point could pass for the directory that was there a moment ago.
+        // Check the directory's id again. If its disk was unmounted during the scan, the empty mount point could
+        // otherwise pass for the directory that was there a moment ago.
         if identity()? != directory {
             return Err(io::Error::other("it was replaced during the scan"));
         }
@@ -196,7 +199,8 @@ impl WatchedFolder {
             log::warn!(target: "nodewright::sharing", "{dir:?} lacks the files of {pictures} pictures, which stay published");
         }
         plan.withdraw.iter().try_for_each(|picture| peer.run(PeerOperation::Withdraw(*picture)))?;
-        // Remember only the files of pictures: a text file may stay while all photos are replaced, and would hide that.
+        // Keep only the files of pictures in `seen`. One unchanged file proves that the folder was not replaced, so a
+        // text file that stays while all photos are replaced would hide the replacement.
         let (catalog, withdrawn) = (peer.catalog()?, BTreeSet::from_iter(plan.withdraw));
         let kept = catalog.pictures.iter().filter(|it| !withdrawn.contains(&it.id));
         let sources = kept.filter_map(|it| Some(self.memory.history().present(it.id, it.source?)));
@@ -275,7 +279,8 @@ impl WatchedFolder {
         contents
     }
 
-    /// A new version ends the grants of the old one for good, so it must not be half a file.
+    /// Returns whether `bytes` are a new version of a published file that may be only partly written. Publishing a new
+    /// version ends the grants of the old one for good, so the watcher waits in that case.
     fn may_be_unfinished(&self, name: &OsStr, bytes: &[u8]) -> bool {
         let earlier = self.published.get(&self.hash(name.as_encoded_bytes()));
         // The metadata of a JPEG file is often padded with zeros. A PNG file has checksums, which find a hole.
@@ -286,7 +291,7 @@ impl WatchedFolder {
 
     fn plan(&self, files: &BTreeMap<u64, FileContent>, catalog: &Catalog) -> FolderPlan {
         let pictures: Vec<_> = catalog.pictures.iter().filter_map(|it| Some((it.id, it.source?))).collect();
-        // The key of the hash distinguishes the person's devices.
+        // The hash is keyed per device, so the same path on two devices of the person gives two different folders.
         let folder = self.hash(self.dir.as_os_str().as_encoded_bytes());
         let was_seen = &|name| self.seen.contains(name);
         let without_room = if Instant::now() < self.publish_after { &self.without_room } else { &BTreeSet::new() };
@@ -305,7 +310,8 @@ impl WatchedFolder {
     }
 
     fn report_problem(&self, problem: Option<String>) {
-        // During the pause, nothing is tried. So the lack of room stays the last known problem.
+        // No publication is tried during the pause after a lack of room. So a scan without an error does not clear that
+        // problem.
         if problem.is_none() && Instant::now() < self.publish_after {
             return;
         }
@@ -349,7 +355,8 @@ fn skipped(name: &OsStr, reason: &str) -> WatchedFile {
     WatchedFile::Skipped(reason.into(), Instant::now())
 }
 
-/// Returns the cause of an error, without its effect.
+/// Returns the text of an error about a file, without the suffix that states its effect, such as "(nothing was
+/// changed)".
 fn cause(error: SharingError) -> String {
     match error {
         SharingError::BadPicture(cause) | SharingError::Invalid(cause) => cause,
@@ -381,7 +388,8 @@ impl SeenFiles {
     }
 
     /// Takes in one scan. Only files that were read completely count as seen. Returns whether the folder seems to be
-    /// replaced: no file is left untouched, and that is more than the edit of its only file.
+    /// replaced: no known file is unchanged, and either several files were known or the directory has another id. So
+    /// editing the only file is no replacement.
     fn update(&mut self, directory: DirectoryId, present: &[(u64, FileStamp)], is_read: impl Fn(u64) -> bool) -> bool {
         let has_unchanged_file = present.iter().any(|(name, stamp)| self.stamps.get(name) == Some(stamp));
         let is_replaced =

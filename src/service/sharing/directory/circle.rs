@@ -51,11 +51,11 @@ pub(super) struct Circle {
     pub(super) obsolete_copies: BTreeMap<PictureId, ObsoleteCopy>,
     shares: ClusterShares,
     sessions: BTreeMap<PersonId, PeerSessions>,
-    /// By admission key.
+    /// The open invitations, by the public admission key with which an invited person's `Admission` is signed.
     invitations: BTreeMap<PersonId, OpenInvitation>,
     /// The member who may remove people: the person who joined first, until a hand-over.
     first_person: Option<PersonId>,
-    /// Not derived, because a snapshot has this field only if its version byte says so.
+    /// Serde skips this field, because a snapshot contains it only if the snapshot's version byte says so.
     #[serde(skip)]
     pub(super) refusals: OwnerRefusals,
 }
@@ -360,7 +360,7 @@ impl Circle {
 /// The cluster level that [`Loan::guarded_version`] needs.
 const GUARD_LEVEL: u8 = 3;
 
-/// The cluster's share of each active grant. Shares are no records, so no query can return a share.
+/// The cluster's share of each active grant. Shares are stored apart from the records, so no query can return a share.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct ClusterShares(BTreeMap<(PictureId, PersonId), Secret>);
 
@@ -376,7 +376,8 @@ struct Loans<'a> {
 }
 
 impl ClusterShares {
-    /// Appends the encoding of the shares of `owner`.
+    /// Appends the shares to a snapshot. `owner` is the value that contains them, not a person, and `shares` finds them
+    /// in it.
     fn write<S: Send + Sync + 'static>(owner: &Arc<S>, shares: fn(&S) -> &Self, out: &mut Pieces) {
         out.put_map(owner, move |it| &shares(it).0);
     }
@@ -396,7 +397,8 @@ impl Loans<'_> {
         require(fits && grant.value.viewer_share.len() == SEALED_SECRET_BYTES, Refusal::Malformed)?;
         require(terms.until.is_none_or(|until| until > self.entry.now), Refusal::Expired)?;
         let earlier = records.loan(terms.picture, terms.viewer).ok();
-        // Require the next version, so that an old grant cannot be replayed, for example after a revocation.
+        // Require the next version, or the loan's guarded version, so that an old grant cannot be replayed, for example
+        // after a revocation.
         let earlier_version = earlier.map_or(0, |loan| loan.terms().version);
         let guarded = earlier.filter(|_| self.entry.level >= GUARD_LEVEL).and_then(Loan::guarded_version);
         require([earlier_version.checked_add(1), guarded].contains(&Some(terms.version)), Refusal::Conflict)?;
@@ -450,7 +452,8 @@ impl Loans<'_> {
     fn active(&self, picture: PictureId, viewer: PersonId) -> Result<Loan, Refusal> {
         let loan = self.feed.records().loan(picture, viewer)?;
         loan.allows_view()?;
-        // One entry expires only a limited number of records, so the status can be late.
+        // One entry expires only a limited number of records, so a loan can still be `Active` after its end. Check the
+        // time as well.
         require(loan.terms().until.is_none_or(|until| until > self.entry.now), Refusal::Expired)?;
         Ok(loan.clone())
     }
@@ -463,7 +466,7 @@ impl Loans<'_> {
     }
 }
 
-/// The cluster level from which refusals are remembered, and preconditions count.
+/// The cluster level from which the directory records an owner's denials and revocations, and enforces preconditions.
 const PRECONDITION_LEVEL: u8 = 4;
 
 /// The feed's position after the last denial of each request, and after the last revocation of each loan, for checking
@@ -479,7 +482,8 @@ impl OwnerRefusals {
         self.0.is_empty()
     }
 
-    /// Appends the encoding of the refusals of `owner`.
+    /// Appends the refusals to a snapshot. `owner` is the value that contains them, not a person, and `refusals` finds
+    /// them in it.
     pub(super) fn write<S: Send + Sync + 'static>(owner: &Arc<S>, refusals: fn(&S) -> &Self, out: &mut Pieces) {
         out.put_map(owner, move |it| &refusals(it).0);
     }
@@ -511,7 +515,8 @@ impl OwnerRefusals {
             (Action::Grant { grant, .. }, Some(Precondition::NoRefusalAfter(seen))) => {
                 let (picture, viewer) = (grant.value.terms.picture, grant.value.terms.viewer);
                 let keys = [RecordKey::Request(picture, viewer), RecordKey::Loan(picture, viewer)];
-                // After a restore, the position of another epoch says nothing about this history.
+                // Positions of different epochs cannot be compared, for example after a restore. So with a cursor of
+                // another epoch, every recorded denial or revocation counts as unseen.
                 let is_seen = |position: &u64| seen.epoch == feed.newest().epoch && *position <= seen.position;
                 (picture, keys.iter().filter_map(|key| self.0.get(key)).all(is_seen))
             }

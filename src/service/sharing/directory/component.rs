@@ -48,7 +48,8 @@ pub enum CopyOperation {
 pub enum CopyJob {
     Read(Requester),
     Write(Requester),
-    /// Pieces are deleted from the last to the first.
+    /// Deletes the piece with this index. Pieces are deleted from the last to the first, so the index is also the
+    /// number of pieces that remain.
     Delete(CircleId, PictureId, u32),
 }
 
@@ -178,7 +179,8 @@ impl Directory {
                 if peer.admission.as_ref().is_some_and(|admission| !admission.is_from(admission.value.admission_key)) {
                     return self.respond(from, PeerResponse::Refused(Refusal::BadSignature), cx);
                 }
-                // A read comes first, so that a stranger cannot make the log grow.
+                // Check the admission with a query before proposing `Attach`, so that a stranger cannot make the log
+                // grow.
                 with_date(TimedStep::CheckAdmission(from, peer), cx);
             }
             PeerRequest::Command(command) if self.cluster.is_some_and(|key| is_genuine(&command, person, key)) => {

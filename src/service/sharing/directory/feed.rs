@@ -12,13 +12,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A request waits for this time. Ended requests and loans of withdrawn pictures are listed for the same time.
+/// An unanswered request expires after this number of seconds. Ended requests and loans of withdrawn pictures are
+/// listed for the same time.
 const THIRTY_DAYS: u64 = 30 * 86_400;
 const RECORDS_MAX: usize = 250_000;
 const RECORDS_PER_PERSON_MAX: u64 = 50_000;
 /// Maximum number of remembered deletions.
 const DELETIONS_MAX: usize = 10_000;
-/// The size of a page. A slow link must carry one before the node closes the channel as silent.
+/// The size at which a page of changes ends. It is small, because a slow link must carry a whole page before the node
+/// closes the channel as silent.
 const PAGE_BYTES: usize = 64 << 10;
 
 /// Who may read a record: one person, or with `None` the whole circle.
@@ -34,7 +36,7 @@ struct Usage {
 pub(super) struct Feed {
     records: Records,
     newest: FeedCursor,
-    /// The last change of each record, also of deleted records.
+    /// The feed position and the readers of each record's last change, also for deleted records.
     last_change: BTreeMap<RecordKey, (u64, [Reader; 2])>,
     by_reader: BTreeMap<(Reader, u64), RecordKey>,
     deadlines: BTreeSet<(u64, RecordKey)>,
@@ -52,7 +54,7 @@ impl Feed {
         self.newest
     }
 
-    /// Appends the encoding of the feed of `owner`.
+    /// Appends the feed to a snapshot. `owner` is the value that contains it, not a person, and `feed` finds it there.
     pub(super) fn write<S: Send + Sync + 'static>(owner: &Arc<S>, feed: fn(&S) -> &Feed, out: &mut Pieces) {
         out.put_map(owner, move |it| &feed(it).records.0);
         out.put(|out| put_head(out, &feed(owner).newest));
@@ -151,7 +153,8 @@ impl Feed {
 
     /// Returns the next changes that `person` may see.
     pub(super) fn page(&self, person: PersonId, cursor: FeedCursor) -> ChangePage {
-        // A cursor can be ahead if older copies of the directories were put back.
+        // A cursor can be ahead of the feed if the nodes' data directories were restored from older copies. A peer also
+        // sends such a cursor on purpose, to read all records again.
         let restart = cursor.epoch != self.newest.epoch || cursor.position > self.newest.position;
         let start = if restart { 0 } else { cursor.position };
         let mut page = ChangePage { restart, next: self.newest, ..ChangePage::default() };

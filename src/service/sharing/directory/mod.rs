@@ -54,7 +54,7 @@ impl crate::base::event::Event for ShareReleased {
     const NAME: &'static str = "share_released";
 }
 
-/// The values that apply to one log entry.
+/// The context in which one log entry is applied: its index, the cluster level, and the values that its proposer added.
 #[derive(Clone, Copy)]
 struct EntryContext {
     index: u64,

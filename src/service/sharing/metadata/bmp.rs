@@ -1,4 +1,4 @@
-//! BMP has no metadata. Only the bytes behind the pixels and the colour profile are removed.
+//! BMP has no metadata. The pixels and the colour profile stay, and only the bytes that follow both are removed.
 
 use super::{FileFault, Reader};
 use crate::service::stego::image_file::bmp::place_of_profile;

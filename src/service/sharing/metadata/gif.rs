@@ -5,7 +5,7 @@ use crate::service::stego::image_file::gif::{END_MARK, EXTENSION, FRAME_CONTROL,
 
 /// The label of an extension.
 const APPLICATION: u8 = 0xff;
-/// The number of repetitions, under two names, and the colour profile.
+/// The application extensions that stay: the loop count of an animation, which has two names, and the colour profile.
 const KEPT_APPLICATIONS: [&[u8]; 3] = [b"\x0bNETSCAPE2.0", b"\x0bANIMEXTS1.0", b"\x0bICCRGBG1012"];
 
 pub(super) fn copy(file: &[u8]) -> Result<Vec<u8>, FileFault> {

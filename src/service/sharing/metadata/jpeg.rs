@@ -39,7 +39,8 @@ pub(super) fn without_resolution(file: &[u8]) -> Result<Vec<u8>, FileFault> {
     let implied = profiles::adobe_rgb();
     walk(file, |segment| match segment.marker {
         0xe0 => {}
-        // This profile comes and goes with the metadata, and older programs have not added it.
+        // Ignore the Adobe RGB profile in the comparison. `copy` adds it if the EXIF block implies it, so it can change
+        // with the metadata alone, and older versions of this program did not add it.
         0xe2 if implied.as_ref().is_some_and(|profile| segment.body.ends_with(profile)) => {}
         0xe1 => segment.write(&mut orientation),
         _ => segment.write(&mut out),

@@ -54,7 +54,7 @@ pub fn are_alike(one: &[u8], other: &[u8]) -> bool {
         Ok(ImageFormat::Jpeg) => jpeg::without_resolution(file).ok(),
         Ok(ImageFormat::Png) => png::without_resolution(file).ok(),
         Ok(ImageFormat::WebP) => webp::without_flags(Reader(file)).ok(),
-        // Comments need the later version, which stands in the first six bytes.
+        // Skip the first six bytes, which hold the version: an editor that adds a comment must change it to GIF89a.
         Ok(ImageFormat::Gif) => file.get(6..).map(<[u8]>::to_vec),
         Ok(ImageFormat::Tiff) => tiff::copy(file, &tiff::RESOLUTION).ok(),
         _ => None,

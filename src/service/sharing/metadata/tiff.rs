@@ -30,7 +30,7 @@ impl Entry {
     }
 }
 
-/// Also leaves out the `unwanted` tags.
+/// Returns the first image of the file with only the tags in `KEPT`, except the `unwanted` ones.
 pub(super) fn copy(file: &[u8], unwanted: &[u16]) -> Result<Vec<u8>, FileFault> {
     let order = ByteOrder::of(file);
     let mut out = Reader(file).take(8)?.to_vec();

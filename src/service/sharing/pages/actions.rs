@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// An action that has waited this long fails at once without a cluster. Otherwise the timeouts of a queue would add up.
+/// An action that has been queued this long fails at once if the peer is not connected to the cluster. Otherwise the
+/// timeouts of all queued actions would add up.
 const WAIT_FOR_CLUSTER: Duration = Duration::from_secs(10);
 
 /// The fields of all forms. Any other field refuses the form: if a misspelled `last_day` were ignored, the grant would
@@ -41,7 +42,7 @@ impl Shown {
         text.parse().ok().map(Shown::Version).or_else(|| OwnerDecisions::parse(text).map(Shown::Decisions))
     }
 
-    /// Takes what the form does not tell from `present`.
+    /// Returns the decisions that the form has shown. Values that the form did not send are taken from `present`.
     fn or(self, present: OwnerDecisions) -> OwnerDecisions {
         match self {
             Shown::Nothing => present,
@@ -139,7 +140,8 @@ impl FormAction {
         }
     }
 
-    /// Changes the guard after a form ahead in the queue has decided the opposite. `catalog` has the outcome of that form.
+    /// Relaxes the guard after an earlier form in the queue has decided the opposite, so that its outcome does not
+    /// count as a conflict. `catalog` includes that outcome.
     pub(super) fn follow(&mut self, catalog: &Catalog) {
         if let PeerOperation::RevokeVersion(picture, viewer, _) = self.operation {
             self.operation = PeerOperation::Revoke(picture, viewer);
@@ -187,7 +189,8 @@ impl FormAction {
     }
 }
 
-/// Keeps the decisions of one form open while it lives.
+/// A token that a form holds until its actions have run. While the token exists, `OpenDecisions` counts the form's
+/// decisions as waiting.
 pub(super) type FormTicket = Arc<()>;
 
 /// The decisions of one kind that wait in the page's queue.

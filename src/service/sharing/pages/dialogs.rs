@@ -17,7 +17,8 @@ const SECONDS_WITHOUT_SCRIPT: u32 = 60;
 /// Maximum number of requests that one form answers.
 const ANSWERS_MAX: usize = 1000;
 
-/// The script reads `stage`.
+/// Returns the form of a dialog. `stage` becomes the form's class, from which the page's script reads the stage of a
+/// look.
 fn dialog(stage: &str, top: &Html, heading: &str, content: &Html) -> Html {
     html!(
         r#"<form id="question" class="{}" method="post" autocomplete="off">{}<div><h2 id="heading">{}</h2>{}</div></form>"#,
@@ -221,7 +222,8 @@ impl LookDialog<'_> {
         self.sealed("", &price, &Html::from_iter(buttons))
     }
 
-    /// Returns buttons to the same owner's pictures before and after this title. They lead to a question, never to a count.
+    /// Returns buttons to the same owner's pictures before and after this title. They only open the question for that
+    /// picture, and never spend a view.
     fn neighbours(&self) -> Html {
         let LookDialog { catalog, status, .. } = *self;
         let Some(present) = catalog.picture(self.picture) else { return Html::default() };
@@ -272,7 +274,8 @@ impl LookDialog<'_> {
     }
 }
 
-/// Stands outside the form, so the script does not copy the element into its dialog.
+/// Returns an element that reloads the page, for browsers without scripts. Put it outside the form, so that the script
+/// does not copy it into its dialog.
 fn reload_after(seconds: u32) -> Html {
     html!(r#"<meta http-equiv="refresh" content="{}">"#, seconds)
 }

@@ -112,7 +112,8 @@ impl Looks {
     pub(super) fn offer(&self, picture: PictureId) -> Option<String> {
         let (id, passes) = (random_text().ok()?, &mut lock(&self.table).0);
         if passes.len() == PASSES_MAX {
-            // An open picture keeps its pass.
+            // Evict only a pass that is unconfirmed or whose tab is silent, so that a picture on the screen keeps its
+            // pass.
             let is_idle = |pass: &LookPass| pass.stage == LookStage::Offered || pass.asked_at.elapsed() > SILENCE_MAX;
             passes.remove(passes.iter().position(is_idle)?);
         }
@@ -168,7 +169,8 @@ impl Looks {
         (pass.stage == LookStage::Shown || self.take_view(pass)).then(|| pass.key.clone())?
     }
 
-    /// The peer answers from memory, so the table stays locked only for a moment.
+    /// Takes the counted view of a `Ready` pass from the peer, and returns whether the picture may be displayed. The
+    /// caller holds the table's lock, but only for a moment, because the peer answers from memory.
     fn take_view(&self, pass: &mut LookPass) -> bool {
         let LookStage::Ready { view, .. } = pass.stage else { return false };
         pass.stage = match self.peer.take_view(pass.picture, view) {
@@ -189,7 +191,8 @@ impl Looks {
             if is_unwanted || matches!(pass.stage, LookStage::Ended(_)) || !catalog.may_display(pass.picture) {
                 pass.file = None;
             }
-            // A slow download of the encrypted picture is silent, but may still end well.
+            // End only `Ready` passes. A tab does not poll while it downloads the encrypted picture, so a silent
+            // `Sealed` pass may still succeed.
             if pass.file.is_none() && matches!(pass.stage, LookStage::Ready { .. }) {
                 pass.stage = LookStage::Ended(NOT_FETCHED.into());
             }

@@ -98,7 +98,8 @@ pub(super) fn node_warning(catalog: &Catalog, id: PersonId) -> Html {
     )
 }
 
-/// Draws the cover of a sealed picture from the picture's random id. So the cover reveals nothing.
+/// Draws the placeholder that the page shows instead of a picture. Its pattern depends only on the picture's random id,
+/// so it reveals nothing.
 pub(super) fn seal(picture: PictureId, is_small: bool) -> Html {
     let mut random = fastrand::Rng::with_seed(u128::from_le_bytes(picture.0) as u64);
     let mut dots = String::new();

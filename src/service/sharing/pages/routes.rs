@@ -105,7 +105,8 @@ impl PicturesPage {
     }
 
     fn json(&self) -> Result<PageReply, SharingError> {
-        // Read first: with no pending work, the catalog and the notices have all outcomes.
+        // Read the number of pending tasks first. If it is 0, the catalog and the notices read afterwards have all
+        // outcomes.
         let pending = self.pending();
         let (catalog, status) = self.state()?;
         let mut all = json!(catalog);
@@ -113,7 +114,7 @@ impl PicturesPage {
         Ok(PageReply::json(200, &all))
     }
 
-    /// Never waits for the cluster, so the answer comes at once. Returns `None` for a malformed form.
+    /// Handles a POST. Never waits for the cluster, so the answer comes at once. Returns `None` for a malformed form.
     fn post(&self, verb: &str, form: &Fields) -> Option<PageReply> {
         let pass = form.get("pass").filter(|pass| pass.bytes().all(|digit| digit.is_ascii_hexdigit()));
         match verb {
@@ -293,7 +294,8 @@ impl Page for PicturesPage {
 }
 
 fn page_of(dialog: Html) -> PageReply {
-    // Chromium's back button restores a page with the status 200 despite `no-store`, including its picture.
+    // Answer with 203: Chromium's back button restores a page with the status 200 despite `no-store`, including its
+    // picture.
     PageReply::View(203, view::plain(dialog))
 }
 

@@ -14,7 +14,8 @@ pub(super) fn fields(subject: &str, grant: Option<&GrantInfo>, now: u64) -> Html
         let left = span(until.saturating_sub(now));
         html!(r#"<label><input type="checkbox" name="no_end" value="yes"> No end <small>now it ends in {}</small></label>"#, left)
     });
-    // A box without a tick sends nothing, and a missing field keeps the default of programs.
+    // An unticked checkbox sends nothing, and a missing field keeps the default of `GrantOptions`. So a hidden field
+    // sends `save=no`, which a ticked box overrides.
     html!(
         r#"{0}<label><input type="checkbox" name="save" value="yes" aria-label="May save a copy{1}"{2}> May save a copy</label>
 <label>Last day <input type="date" name="last_day" max="9999-12-31" aria-label="Last day{1}"></label>{3}"#,

@@ -114,7 +114,7 @@ pub struct GrantStart {
     /// The decisions in the mirror after the first refresh, which order the grant with denials and revocations on other
     /// devices.
     pub seen: OwnerDecisions,
-    /// The place of these decisions in the directory's changes, for the directory's own check.
+    /// The mirror's cursor when `seen` was read. The directory checks that no denial or revocation came after it.
     pub cursor: FeedCursor,
 }
 
@@ -123,13 +123,14 @@ impl GrantStart {
         GrantStart { at, seen: OwnerDecisions::in_records(mirror.records(), picture, viewer), cursor: mirror.cursor() }
     }
 
-    /// Returns the options of a grant with this beginning.
+    /// Returns `options` with this start recorded in them.
     pub fn attach(self, options: GrantOptions) -> GrantOptions {
         GrantOptions { start: Some(self), ..options }
     }
 }
 
-/// What must hold when the peer signs a grant. From then on, the grant's version protects it on its way to the log.
+/// A condition that the peer checks before it signs a grant. If the loan changes after that, the directory refuses the
+/// grant because of its version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GrantCondition {
     RequestWaits,

@@ -34,7 +34,8 @@ pub struct PersonInfo {
     pub name: String,
     /// Number of devices that have connected.
     pub devices: usize,
-    /// Whether the person's peer runs a node of the cluster. A number of views does not bind such a person.
+    /// Whether the person's peer runs a node of the cluster. Such a person can read the cluster's shares, so the limit
+    /// on views cannot be enforced against them.
     pub runs_node: bool,
     /// Whether the person was removed from the circle.
     pub removed: bool,

@@ -179,7 +179,8 @@ impl SharingPeer {
         for (topic, response) in responses {
             match (topic, response) {
                 (Topic::Piece(id), response) => self.transfers.response(id, response, &mut self.resources, cx),
-                // The first page comes at once, even if it is empty: it confirms the mirror.
+                // Ask for the first page without waiting for a change: even an empty page confirms that the mirror is
+                // current.
                 (Topic::Hello, PeerResponse::Welcome(session)) => {
                     self.has_caught_up = false;
                     self.resync.connected(session, &mut self.resources.mirror);
@@ -207,8 +208,8 @@ impl SharingPeer {
     fn ask_for_changes(&mut self, wait: bool, cx: Cx<'_, '_>) {
         let PeerResources { mirror, outbox, .. } = &mut self.resources;
         let is_awaited: bool = outbox.awaits_position_after(mirror.position());
-        // Commands wait for the first page of a connection, so that page only continues the mirror, and starts no
-        // resync.
+        // The first page of a connection (`wait` is false) must come quickly, because commands wait for it. So it
+        // continues from the mirror's cursor, and never starts a resync.
         let cursor = if wait { self.resync.next_cursor(mirror, is_awaited, cx.now()) } else { mirror.next_cursor() };
         self.resources.cluster.send(Topic::Changes, &PeerRequest::Changes { cursor, wait }, cx);
     }

@@ -13,9 +13,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The other side answers a handshake at once, so a stopped process is noticed soon.
+/// Time limit of the handshake. A running process answers at once, so the limit is short, and a paused one is noticed
+/// soon.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A healthy node sends a page at least every 6 seconds.
+/// A connection that is silent for this time counts as dead. A healthy node sends a page of changes at least every 6
+/// seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
 
 /// Opens connections in the name of this peer.

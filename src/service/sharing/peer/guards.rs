@@ -23,7 +23,7 @@ const REFUSALS_MAX: usize = 1 << 16;
 pub(super) enum Guard {
     /// The owner has neither denied nor revoked since the start of the grant.
     Grant(PictureId, PersonId, GrantStart),
-    /// The grant has no later version.
+    /// The loan's version is not above this one, which the owner saw when asking for the revocation.
     Revocation(PictureId, PersonId, u32),
 }
 

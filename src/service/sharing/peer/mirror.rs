@@ -22,10 +22,11 @@ pub(super) struct Mirror {
     /// The keys of the profile, before any renewal.
     first_titles: TitleKeys,
     records: Records,
-    /// The pins outlive the records, which the directory can replace.
+    /// The trusted keys of each person. They are kept apart from the records, because the directory can replace those.
     pins: PinnedKeys,
     cursor: FeedCursor,
-    /// Pages that wait for the last page.
+    /// The pages received so far, merged. They are applied when the last page arrives, because only then are the
+    /// records consistent.
     incoming: Option<ChangePage>,
     /// The cluster's time at the last page.
     pub(super) as_of: Option<u64>,
@@ -284,7 +285,8 @@ impl PinnedKeys {
     }
 }
 
-/// A larger mirror is not read again, and trusts its position. This many records have a few megabytes.
+/// A mirror with more records than this skips the resync, and relies on its cursor alone. This many records have a few
+/// megabytes.
 const RESYNC_RECORDS_MAX: usize = 10_000;
 /// The pause after a slow or interrupted resync in one session, so that a slow link carries other work too.
 const RESYNC_PAUSE: Duration = Duration::from_secs(600);
@@ -331,7 +333,7 @@ impl Resync {
             }
             None if self.is_wanted && now >= self.not_before && !mirror.is_reading() && !is_awaited => {
                 (self.begun, self.is_wanted, self.not_before) = (Some(now), false, now + RESYNC_PAUSE);
-                // The directory starts again for a cursor that is ahead.
+                // A cursor that is ahead of the feed makes the directory send all records from the beginning.
                 return FeedCursor { position: u64::MAX, ..mirror.next_cursor() };
             }
             _ => {}

@@ -88,7 +88,7 @@ impl<T> CommandOutbox<T> {
         if let Some((lost, _)) = self.sent.take_if(|(_, sent_in)| *sent_in != session) {
             match lost.action {
                 Some(_) => self.fail(lost.then, SharingError::Unknown),
-                // A question for the position changes nothing.
+                // A request for the position changes nothing, so it is safe to repeat in the new session.
                 None => self.queued.push_front(lost),
             }
         }
@@ -107,7 +107,7 @@ impl<T> CommandOutbox<T> {
         self.answered.push(AnsweredCommand { then, outcome, position, release_at, is_refresh: action.is_none() });
     }
 
-    /// Returns whether an outcome waits for a mirror that is at `mirrored`.
+    /// Returns whether an outcome waits for the mirror to advance beyond `mirrored`, its current position.
     pub(super) fn awaits_position_after(&self, mirrored: u64) -> bool {
         self.answered.iter().any(|answered| answered.position > mirrored)
     }

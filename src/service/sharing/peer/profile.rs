@@ -73,7 +73,8 @@ pub struct Config {
     /// The address at which other peers reach this peer. The address is set before the component starts.
     pub address: Arc<OnceLock<String>>,
     pub runs_node: bool,
-    /// Replaces the invitation's addresses for a peer that runs its cluster. A router may not forward from the inside.
+    /// The local address of the peer's own cluster, if it runs one. It replaces the invitation's addresses, because a
+    /// router may not forward connections from its own network to its outer address.
     pub own_server: Option<String>,
     pub piece_bytes: u32,
     /// Above this size of the folder `borrowed`, a granted picture is fetched only for a look.

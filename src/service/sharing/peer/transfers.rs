@@ -3,7 +3,7 @@
 //! | if | then |
 //! |---|---|
 //! | a file is damaged, or its grant or picture has ended | delete the file |
-//! | the directory has a wrong idea of this device's file | report the file or its deletion |
+//! | the loan is wrong about whether this device has the file | report the file or its deletion |
 //! | a grant is active, and the file is missing | download |
 //! | the file has an older grant | write the new grant |
 //! | the cluster lacks the copy of an own picture | upload |
@@ -25,7 +25,8 @@ use std::time::Duration;
 
 /// Maximum number of tasks. One further task may run for a caller who waits.
 const TASKS_MAX: usize = 4;
-/// The pause after a failed task. The pause doubles with each failure, up to 32 seconds.
+/// The pause after a failed task. The pause doubles with each failure, up to 32 seconds, or up to 1 second while a
+/// caller waits for the picture.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const LOST: &str =
@@ -494,7 +495,8 @@ impl Download {
             self.run(vec![DiskOp::Sync { name: from.clone() }, DiskOp::Rename { from, to }], peer, cx);
             return None;
         }
-        // Any piece may be wrong. The current source is to blame only if it has delivered all pieces.
+        // The hash is wrong, and any piece may be the cause, so start again at the first piece. Move to the next source
+        // only if the current one has delivered all pieces.
         let is_to_blame = self.first_piece == 0;
         (self.next_piece, self.first_piece, self.hasher) = (0, 0, blake3::Hasher::new());
         if is_to_blame { self.next_source(peer, cx) } else { self.request_piece(peer, cx) }

@@ -174,7 +174,8 @@ impl Viewing {
                 }
             }
             ViewStage::Peeked(open) if self.handover == Handover::Peek => return Ok(Some(open.clone())),
-            // Another caller has continued this viewing, and must not get an uncounted picture.
+            // A caller that does not peek has taken over this viewing. Start again, so that it never gets an uncounted
+            // picture.
             ViewStage::Peeked(_) => self.stage = ViewStage::Fetching,
             ViewStage::Opened(open) if open.view.is_none() => return Ok(Some(open.clone())),
             ViewStage::Opened(open) => {

@@ -23,8 +23,8 @@ use std::time::{Duration, Instant};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for connecting to one server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Each so many bytes of a request or an answer add a second to the timeout. This is half the rate of the slowest
-/// supported link.
+/// The transfer rate by which the size of a request or an answer extends the timeout. This is half the rate of the
+/// slowest supported link.
 const BYTES_PER_SECOND: usize = 500_000;
 
 /// A blocking client of the steganography service. Keeps its connections open between tasks.
@@ -43,13 +43,13 @@ const BYTES_PER_SECOND: usize = 500_000;
 /// ```
 pub struct StegoClient {
     name: String,
-    /// Keeps its order: [`TaskClient`] chooses the server for each request.
+    /// The servers' addresses. They are never reordered, because [`TaskClient`] chooses the server for each request.
     servers: Endpoints,
     connections: BTreeMap<String, ServerConnection>,
     token: Option<String>,
     /// Chosen at random for the first task, unless it was given.
     key: Option<OwnerKey>,
-    /// The server that answered last.
+    /// Index of the server to try first, usually the one that was assigned the last task.
     first: usize,
     /// How long a server may take for a task.
     task_timeout: Duration,
@@ -290,7 +290,7 @@ impl Timeout {
         self.until.map_or(end, |until| until.min(end))
     }
 
-    /// Returns the time for a step that begins now, and sends so many bytes. Fails after the deadline.
+    /// Returns the time for a step that begins now, and transfers `bytes` bytes. Fails after the deadline.
     fn left(self, bytes: usize) -> io::Result<Duration> {
         time_until(self.capped(Instant::now() + self.step + transfer_time(bytes)))
     }

@@ -85,7 +85,7 @@ impl Part for StegoPart {
             let address = address.as_ref().or(bound.get()).cloned().unwrap_or_default();
             StegoService::new(Config { address, ..config.clone() })
         });
-        // The service stands after the election that it needs.
+        // Add the service last, so that it comes after the election component that it needs.
         assembly.add_last(RequestedComponent::new(service, call));
     }
 

@@ -44,7 +44,7 @@ settings! {
     }
 }
 
-/// The service in this directory, with the default settings.
+/// Converts a path into the default settings, with that path as `dir`.
 impl<P: Into<PathBuf>> From<P> for Steganography {
     fn from(dir: P) -> Self {
         Steganography::default().dir(dir)
@@ -52,8 +52,8 @@ impl<P: Into<PathBuf>> From<P> for Steganography {
 }
 
 impl Steganography {
-    /// Checks the values, reads the files, and returns the component's configuration without an address and
-    /// without the rule for clients.
+    /// Checks the values, reads the files, and returns the component's configuration with the defaults for `address`
+    /// and `access`, which the caller fills in.
     pub(super) fn config(&self) -> Result<Config, Wrong> {
         let times = || Duration::from_millis(10)..=Duration::from_secs(86_400);
         let read_cover = |path: &PathBuf| {

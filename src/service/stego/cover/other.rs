@@ -78,7 +78,8 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
         _ if format == ImageFormat::Gif => notes.push("its palette was turned into colours"),
         _ => {}
     }
-    // Under a limit, the TIFF decoder reads no tag that takes more memory than the pixels.
+    // With a memory limit, the TIFF decoder skips a tag that takes more memory than the pixels, such as the colour
+    // profile of a small image. So fall back to a decoder without that limit.
     let unlimited = || TiffDecoder::new(Cursor::new(bytes)).ok()?.icc_profile().ok()?;
     let icc = decoder.icc_profile().unwrap_or_default().or_else(|| (format == ImageFormat::Tiff).then(unlimited)?);
     let icc = icc.or_else(|| profiles::implied_by_exif(bytes)).or_else(|| bmp::profile(bytes));

@@ -176,7 +176,7 @@ pub(super) fn write(cover: &Cover, output: Output) -> Result<Vec<u8>, Error> {
         png::SrgbRenderingIntent::Saturation,
         png::SrgbRenderingIntent::AbsoluteColorimetric,
     ];
-    // The encoder writes only one of the two, and viewers prefer the profile.
+    // The encoder writes either the sRGB chunk or the ICC profile. Keep the profile, which image viewers prefer.
     info.srgb = colour.srgb.filter(|_| colour.icc.is_none()).and_then(|intent| srgb.get(usize::from(intent)).copied());
     info.icc_profile = colour.icc.as_deref().map(Cow::Borrowed);
     info.source_gamma = colour.gamma.map(png::ScaledFloat::from_scaled);

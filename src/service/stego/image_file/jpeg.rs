@@ -107,7 +107,7 @@ pub(crate) fn with_tables(file: &[u8]) -> Cow<'_, [u8]> {
     out.into()
 }
 
-/// Looks at what follows the last pixel, which ends at `at`.
+/// Returns the end mark to insert at `at`, where the last pixel ends, or `None` if the file has its end mark.
 fn missing_end(file: &[u8], at: usize) -> Result<Option<MissingEnd>, FileFault> {
     let mut rest = Reader::at(file, at)?;
     let mut markers = std::iter::from_fn(|| next_segment(&mut rest).ok().map(|segment| segment.marker));

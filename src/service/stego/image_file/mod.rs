@@ -47,8 +47,8 @@ pub(crate) fn with_end_mark(file: &[u8]) -> Result<Cow<'_, [u8]>, FileFault> {
     Ok(missing.map_or(file.into(), |end| [&file[..end.at], end.mark, &file[end.at..]].concat().into()))
 }
 
-/// Returns whether a HEIC, AVIF or WebP file ends in many zeros, as a copy does that has got its length first. Their decoders
-/// make pixels of any bytes.
+/// Returns whether a HEIC, AVIF or WebP file ends in many zeros, as an unfinished copy does whose length was set first.
+/// The decoders of these formats turn any bytes into pixels, so they do not notice.
 fn may_lack_its_end(file: &[u8]) -> bool {
     let is_webp = image::guess_format(file).is_ok_and(|format| format == ImageFormat::WebP);
     file.ends_with(&[0; 256]) && (is_webp || heif::Heif::read(file).is_some())

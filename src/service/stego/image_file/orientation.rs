@@ -1,6 +1,7 @@
 //! How a file says that its pixels must be turned: a number from 1 (upright) to 8, in an EXIF or XMP block.
 //!
-//! The decoders miss an orientation that has 8 or 32 bits. Of two blocks, they take the last.
+//! This module reads it itself, because the decoders miss an orientation that is stored in 8 or 32 bits, and take the
+//! last of two blocks instead of the first.
 
 use super::exif::Directory;
 use super::reader::Reader;

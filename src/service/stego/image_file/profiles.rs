@@ -61,7 +61,8 @@ pub(crate) fn adobe_rgb() -> Option<Vec<u8>> {
 
 fn encoded(mut profile: ColorProfile) -> Option<Vec<u8>> {
     profile.media_white_point = Some(profile.white_point);
-    // The library puts the cone matrix here, which is no adaptation. The colorants are adapted already.
+    // Drop the chromatic adaptation tag. The library fills it with the cone response matrix, which is not an adaptation
+    // matrix, and the colorants are adapted already.
     profile.chromatic_adaptation = None;
     let mut bytes = profile.encode().ok()?;
     // A fixed date: equal files must give equal pictures, or a repeated command would publish twice.

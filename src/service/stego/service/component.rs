@@ -59,7 +59,7 @@ pub struct StegoService {
     /// The last known leader.
     leader: Option<LeaderElected>,
     sample: Option<LoadSample>,
-    /// The number of active tasks that the election knows.
+    /// The number of active tasks that was last reported to the election.
     reported_active: u32,
     /// This node's replica of the log has stopped, so the server cannot look tasks up.
     is_disabled: bool,
@@ -90,11 +90,12 @@ impl From<Timer> for Signal {
 pub enum Timer {
     /// Sends this server's load to the others.
     ReportLoad,
-    /// Checks for tasks of failed servers.
+    /// Runs the leader's maintenance: reassigns the tasks of failed servers, and deletes expired tasks.
     Maintain,
     /// Reads the task history from the map again.
     Relist,
-    /// A request forwarded to the leader has timed out.
+    /// The request with this token has timed out. It was forwarded to the leader, or held while this new leader read
+    /// the history.
     Forwarded(u64),
     /// Jobs that found no memory run again.
     Memory,
@@ -108,7 +109,8 @@ impl From<ClientTimeout> for Signal {
 
 /// Answers of the replicated map.
 pub enum MapAnswer {
-    /// A page of the history, the tasks on the pages before it, and the index of the first page.
+    /// The tasks on the earlier pages, the log index at which the first page was read (`None` if this is the first),
+    /// and the next page of the history.
     Listed(BTreeSet<TaskId>, Option<u64>, Result<ReadResult<KeyPage>, CallError>),
     /// Changes of the history.
     Watched(Result<ReadResult<MapChanges>, CallError>),
@@ -126,7 +128,7 @@ pub enum MapAnswer {
 #[derive(Clone)]
 pub enum AfterLookup {
     Submit(QueuedTask, FencingToken),
-    /// With the hash of the client's key.
+    /// An acknowledgement, with the hash of the client's key.
     Acknowledge(Option<OwnerHash>, ReplyRecipient),
 }
 
@@ -499,7 +501,8 @@ impl StegoService {
                 let decision = match answer {
                     TaskReply::Assigned(assignment) => Ok(assignment),
                     TaskReply::Refused(why) => Err(why),
-                    // The peer reports an unknown outcome at its own deadline.
+                    // Send nothing. The forwarding server reports an unknown outcome to its client when its own timer
+                    // expires.
                     _ => return,
                 };
                 cx.send(To::Incarnation(incarnation), Lane::Control, &Message::Assigned { token, decision });
@@ -653,7 +656,8 @@ impl StegoService {
     fn forward(&mut self, request: AssignRequest, deadline: Time, waiter: ReplyRecipient, cx: Cx<'_, '_>) {
         let timeout = deadline.since(cx.now()).min(self.config.leader_timeout);
         let leader = self.leader.as_ref().map(|elected| elected.leader);
-        // A leader that has not sent its clock yet sends it within `report_every`.
+        // The deadline must be on the leader's clock, which comes with its load report. Without that clock, refuse: the
+        // next report arrives within `report_every`.
         let to = leader.and_then(|leader| Some((leader, self.servers.clock(leader)?)));
         let Some((leader, clock)) = to else { return self.refuse(waiter, TaskRejection::NoLeader, cx) };
         let Some(token) = self.awaiting_leader.add(&waiter) else {
@@ -705,8 +709,8 @@ impl StegoService {
         }
     }
 
-    /// Ends all forwarded requests after a leader change. The old leader may have assigned the tasks, so the
-    /// outcome is unknown and clients retry.
+    /// Ends all forwarded and held requests after a leader change, so that their clients retry. The outcome of a
+    /// forwarded request is unknown, because the old leader may have assigned the task. A held request is refused.
     fn give_up_forwarded(&mut self, cx: Cx<'_, '_>) {
         for token in self.awaiting_leader.tokens() {
             cx.cancel_timer(&Timer::Forwarded(token));

@@ -35,13 +35,15 @@ pub struct Config {
     /// Maximum total declared length of all clients' current frames, in bytes; default: 1 GiB. Further clients wait.
     /// Memory is allocated only as bytes arrive.
     pub declared_bytes_max: usize,
-    /// How long a frame may take to arrive, from its first byte; default: 30 s.
+    /// How long a frame may take to arrive, from its first byte; default: 30 s. The time is extended while more than
+    /// 250 kB arrive per second. It also limits how long a client may read nothing of its reply, or stay silent before
+    /// it is admitted.
     pub frame_timeout: Duration,
     /// How long a connection may be idle between frames; default: 5 min.
     pub idle_timeout: Duration,
     /// Maximum number of client connections; default: 200. At the limit, a new connection replaces an idle connection.
     pub clients_max: usize,
-    /// The server's own image, for clients that send only a secret.
+    /// The server's own cover image, for clients that send only a payload.
     pub cover: Option<Bytes>,
     /// Size limits for images.
     pub limits: ImageLimits,

@@ -63,7 +63,7 @@ pub(super) enum Incoming {
     /// A request of an admitted client, with its deadline. It needs a [reply](Connections::queue_reply).
     Request(TaskRequest, Time),
     /// An acknowledgement of the JSON protocol, which gets no reply. `task` is `None` if this connection has not
-    /// received that task's result. `released` comes first.
+    /// received that task's result. The component must take the step `released` before it handles the acknowledgement.
     JsonAck { task: Option<TaskId>, released: Next },
     /// A JSON body that is too long to decode on this thread. The result goes to [`Connections::decoded_json`].
     LongJson(Bytes),
@@ -379,7 +379,8 @@ impl Connections {
         evicted.map_or(Next::Nothing, |idle| self.reset(idle, why, cx))
     }
 
-    /// Passes a request on if the client is admitted, or sends the token with this request.
+    /// Passes a request on if the client is already admitted, or if the request is a `Hello` with the right token.
+    /// Otherwise rejects the client.
     fn admit(
         &mut self,
         id: StreamId,

@@ -145,7 +145,8 @@ impl TaskHistory {
         self.known.retain(|_, known| known.assignment.is_some() || known.version > index);
     }
 
-    /// Removes older tasks that are missing from a listing taken at index `applied`.
+    /// Removes the tasks that were last written before index `applied`, but are missing from the listing taken at that
+    /// index.
     pub(super) fn keep_listed(&mut self, listed: &BTreeSet<TaskId>, applied: u64, now: Time) {
         let gone = self.iter().filter(|(task, held)| held.version < applied && !listed.contains(*task));
         let gone: Vec<TaskId> = gone.map(|(task, _)| task.clone()).collect();

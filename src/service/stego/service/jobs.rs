@@ -87,7 +87,8 @@ pub(super) fn run(job: StegoJob) -> JobResult {
 /// Reserves the job's peak memory. An unreadable image needs no reservation, because embedding fails at the header.
 fn reserve(job: &StegoJob) -> Result<Option<Reservation>, NoMemory> {
     let (bytes, memory) = match job {
-        // Each number of an array takes at least two bytes of text, and the array grows by doubling.
+        // The body's length bounds the decoded size: each byte of an array takes at least two bytes of text, and a
+        // vector that grows by doubling takes at most twice its content.
         StegoJob::Read(body, memory) => (body.len() as u64, memory),
         StegoJob::Embed { work, own, limits, memory, json, .. } => {
             let Some(cover) = work.cover.as_ref().or(own.as_ref()) else { return Ok(None) };

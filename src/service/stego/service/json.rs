@@ -169,7 +169,8 @@ fn short(id: u64) -> u32 {
     id as u32
 }
 
-/// Written by hand: a value for each byte of an image would take 50 times its size.
+/// Encodes a successful `TaskResponse`. It writes the text directly, because one `serde_json::Value` for each byte of
+/// an image would take 50 times the image's size.
 fn result(request: u64, image: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(image.len() * 4 + 128);
     out.extend_from_slice(

@@ -218,7 +218,7 @@ pub struct StegoStats {
     pub forged: u64,
     /// Connections that were closed because the token was missing or wrong.
     pub unauthorized: u64,
-    /// Requests that arrived after their deadline and were ignored.
+    /// Requests that had no effect because they arrived after their deadline, or named a task that had just finished.
     pub late: u64,
 }
 

@@ -47,7 +47,7 @@ impl StegoServers {
         }
     }
 
-    /// Returns the clock of a server, if that has sent its load.
+    /// Returns the clock of this incarnation, or `None` if it has not reported its load yet.
     pub(super) fn clock(&self, incarnation: Incarnation) -> Option<RemoteClock> {
         self.known.get(&incarnation.node).filter(|known| known.incarnation == incarnation).map(|known| known.clock)
     }

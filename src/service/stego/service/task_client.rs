@@ -76,7 +76,7 @@ enum TaskClientState {
         refused: Option<u32>,
     },
     Submit(Assignment),
-    /// Polling for the assignment. `asked` counts the servers tried; `had` is set if any server knew the task.
+    /// Polling for the assignment. `asked` counts the servers tried; `is_known` is set if any server knew the task.
     Poll {
         last: Assignment,
         asked: usize,

@@ -89,8 +89,9 @@ impl Workers {
         if free { self.queue.pop_front() } else { None }
     }
 
-    /// Keeps a job that found no memory. Returns whether no other job is running, whose end would start it
-    /// again: the memory was returned meanwhile, or another node of this process uses it.
+    /// Keeps a job that found no memory. Usually the end of another job restarts it. Returns `true` if no other job is
+    /// running, so that the caller must set a timer instead. That happens if the memory was returned meanwhile, or if
+    /// another node of this process uses it.
     pub(super) fn wait_for_memory(&mut self, token: Token, job: StegoJob) -> bool {
         self.no_memory.push_back((token, job));
         self.no_memory.len() == self.running.len() + self.reading.len()
@@ -116,7 +117,8 @@ impl Workers {
         self.reading.insert(token, stream);
     }
 
-    /// A job that read a message has ended; `None` if it was of another kind.
+    /// Forgets a finished job that decoded a message, and returns its connection. Returns `None` for a job of another
+    /// kind.
     pub(super) fn ended_reading(&mut self, token: Token) -> Option<StreamId> {
         self.reading.remove(&token)
     }

@@ -66,7 +66,7 @@ fn for_each_frame(file: &[u8], mut visit: impl FnMut(Cover) -> Result<(), Error>
 }
 
 struct EncodedFrame {
-    /// The end of the chunk `IHDR`, which is the same for all frames of a file.
+    /// The part of the chunk `IHDR` after the width and the height. It is the same for all frames of a file.
     pixel_format: Vec<u8>,
     compressed: Vec<u8>,
 }
