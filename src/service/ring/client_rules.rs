@@ -149,7 +149,8 @@ pub(crate) struct ReadPosition {
 }
 
 impl ReadPosition {
-    /// Begins at `offset`, with at most `length` bytes. If `version` is given, `length` must not reach beyond its end.
+    /// Begins at `offset`, with at most `length` bytes. If `version` is given, the range must end within that version
+    /// of the file.
     pub(crate) fn new(name: FileName, (offset, length): (u64, u64), version: Option<u64>) -> Self {
         ReadPosition { name, at: offset, left: length, version }
     }

@@ -2,7 +2,8 @@
 
 use serde::Deserialize;
 
-/// Decodes a value that fills `bytes`. A later format may append fields, which must not be dropped unseen.
+/// Decodes a value, and returns `None` if bytes are left over. A later format may append fields, which must not be
+/// dropped silently.
 pub(super) fn whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
     postcard::take_from_bytes(bytes).ok().and_then(|(value, rest)| rest.is_empty().then_some(value))
 }

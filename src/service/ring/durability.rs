@@ -16,9 +16,9 @@ pub const GROUP_TIMEOUT: Duration = Duration::from_millis(100);
 /// | `group` | written; synced in a batch within 100 ms | all these nodes lose power within that time |
 /// | `none` | written; the operating system decides when to sync | the same, within about half a minute |
 ///
-/// At every level, a majority syncs the *commit record*, so a file's existence, version and hashes are never lost.
-/// Process crashes lose no data. If a power loss truncates a copy, its hashes reveal the damage. The copy is then
-/// never served, and is repaired from another copy. Repaired copies are synced at every level.
+/// At every level, a majority syncs the log entry that stores the file, so a file's existence, version and hashes are
+/// never lost. Process crashes lose no data. If a power loss truncates a copy, its hashes reveal the damage. The copy
+/// is then never served, and is repaired from another copy. Repaired copies are synced at every level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
 pub enum Durability {
     /// Every copy is synced before it is acknowledged.

@@ -13,10 +13,10 @@ pub struct PushId {
     pub number: u64,
 }
 
-/// Identifies one part of one content.
+/// Identifies one part of one extent, and so its chunk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 pub struct PartId {
-    /// The push that stored the content.
+    /// The push that stored the extent.
     pub push: PushId,
     /// The part number, from 1.
     pub part: u16,

@@ -6,9 +6,10 @@
 //! log entry that makes the file visible. In the background, each node's [`member`] compares its disk with the catalog:
 //! it fetches what is missing, and deletes only what the catalog proves to be needless.
 //!
-//! A write is called a *push*, and a read a *pull*. The node that a client talks to is the *entry node*. A *chunk* is
-//! the bytes of one part, an *extent* is the range of a file that one push has written, and a chunk's
-//! *holders* are the nodes that must keep it: one owner, and the backups.
+//! A write is called a *push*, and a read a *pull*. The node that a client talks to is the *entry node*. An *extent* is
+//! the range of a file that one push has written; only streams and multipart uploads give a file several. Each extent
+//! is split into *parts*, and a *chunk* is the bytes of one part. A chunk's *holders* are the nodes that must keep it:
+//! one owner, and the backups. A *block* is up to 1 MiB of a chunk, the unit that is read and verified.
 //!
 //! # Guarantees
 //!
@@ -46,13 +47,13 @@
 //! | [`catalog`] | the replicated metadata: names, versions, holders and nodes |
 //! | [`chunk_store`] | the component that keeps the chunks on one node's disk |
 //! | [`text`] | the text protocol: all requests and replies |
-//! | [`client_rules`] | what all clients decide alike: the end of a reply, its effect, where a download continues |
+//! | [`client_rules`] | logic that all clients share: where a reply ends, its effect, resuming a download |
 //! | [`pull`] | the read of one extent: sources, verification and failover |
 //! | [`part_layout`], [`hashing`] | where a file is split; the hashes of blocks, parts and files |
 //! | [`placement`], [`rendezvous`] | which nodes hold a part; which entry node a client chooses |
 //! | [`name`], [`ids`], [`durability`] | valid file names; the ids of pushes and parts; when a push is acknowledged |
 //! | [`netmap`], [`rebalance`], [`what_if`] | what operators see: node states, a rebalance's progress, files at risk |
-//! | [`old_data`] | converts the data of the releases up to c7e58cf |
+//! | [`old_data`] | converts the *old format*: the data of the releases up to commit c7e58cf |
 //!
 //! # A push
 //!

@@ -1,4 +1,5 @@
-//! File names, and their keys on disk and in the map.
+//! File names, and the keys that stand for them: on disk, and in the replicated map, where the old format kept its
+//! files.
 //!
 //! **Guarantee.** A name is either rejected or preserved byte for byte. Its key is always a plain file name, without
 //! path separators or a leading dot. Different names have different keys. An escape is `%` and two hexadecimal digits,

@@ -26,7 +26,7 @@ pub enum NodeStatus {
     Dead,
     /// The node answers requests, but its disk is full.
     Full,
-    /// The node is new and stores no parts yet.
+    /// The node is new and stores no parts yet. Clients still parse this state, but members never report it.
     Joining,
 }
 

@@ -1,4 +1,5 @@
-//! The part layout: how a file is split into parts, and parts into blocks.
+//! The part layout: how a file is split into parts, and parts into blocks. Each extent has its own layout, so in a file
+//! of several extents, "file" here means one extent.
 //!
 //! ```text
 //!   [ part 1              | part 2              | part 3       ]

@@ -1,10 +1,12 @@
 //! Placement: chooses the nodes that store the copies of each part.
 //!
 //! **Idea.** A push takes some nodes in ring order, its *placement*. Part k belongs to node k of the placement, and its
-//! backups to the nodes before it. If a node has left, the next node takes its part, as in successor lists (Stoica et
-//! al., *Chord*, SIGCOMM 2001, section 5.2). `interleave_zones` and `spread_over_zones` then keep the copies of a
-//! chunk in different zones; they change nothing if all nodes share a zone, or no two do. The catalog records the
-//! resulting holders, so a node that joins later gets no requests for the file's parts.
+//! backups to the nodes before it. If a node of the placement is not among the given members, the next node takes its
+//! part, as in successor lists (Stoica et al., *Chord*, SIGCOMM 2001, section 5.2). `interleave_zones` and
+//! `spread_over_zones` then keep the copies of a chunk in different zones; they change nothing if all nodes share a
+//! zone, or no two do. The catalog records the resulting holders, so a node that joins later gets no requests for the
+//! file's parts. Only a push and the conversion from the old format use this placement: when a holder leaves later,
+//! `member/moves.rs` chooses its replacement.
 //!
 //! **Guarantee.** The same placement and members always give the same result. A join changes nothing. A leave adds at
 //! most one replica node to a part, and only to parts that the leaving node stored. A node that is down remains a

@@ -67,7 +67,7 @@ pub enum CopyFault {
 pub struct Unavailable {
     /// The part number, from 1.
     pub part: u16,
-    /// The number of parts of the file.
+    /// The number of parts of the extent.
     pub parts: u16,
     /// The nodes that should store the part.
     pub holders: Vec<NodeId>,
@@ -101,7 +101,7 @@ pub struct Pull {
     is_planned: bool,
     /// Whether the part queries were skipped: see [`Pull::expect_at`].
     is_expecting: bool,
-    /// The source that comes before all others.
+    /// The node to read from whenever it has a copy, even if it is busy. A download sets it to the local node.
     nearest: Option<NodeId>,
     pieces: VecDeque<BlockRange>,
     ahead: VecDeque<BlockSlot>,
@@ -120,7 +120,8 @@ struct BlockSlot {
 }
 
 impl Pull {
-    /// Creates a pull of `length` bytes at `offset`. The range is limited to the end of the file.
+    /// Creates a pull of `length` bytes at `offset`. The offset counts from the start of the extent, and the range is
+    /// limited to its end.
     pub fn new(extent: &Extent, offset: u64, length: u64) -> Self {
         let pieces: VecDeque<BlockRange> = extent.layout.pieces(offset, length).collect();
         let parts: BTreeSet<u16> = pieces.iter().map(|piece| piece.part).collect();
@@ -153,8 +154,9 @@ impl Pull {
         self.nearest = Some(node);
     }
 
-    /// Skips the queries, if the range lies in a part of one block and `node` is its only holder. The part's digest
-    /// verifies such a block. A failure then gives no report, because it does not tell a missing copy from a corrupt one.
+    /// Saves the round trip for the block hashes, if the range lies in a part of one block and `node` is its only
+    /// holder. The part's digest is enough to verify such a block. A failure then gives no fault report, because
+    /// without the query a missing copy cannot be told from a corrupt one.
     pub(crate) fn expect_at(&mut self, node: NodeId) {
         let Some(BlockRange { part, .. }) = self.pieces.front().copied().filter(|_| self.pieces.len() == 1) else {
             return;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The default rate, in bytes per second.
 pub(super) const DEFAULT_RATE: u64 = 32 << 20;
 
-/// The argument of `NODE REBALANCE`: how fast files are moved to the current ring.
+/// The argument of `NODE REBALANCE`: how fast chunks are moved, or a request to stop or to report.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RebalanceRate {
     /// The default rate: 32 MiB per second.
@@ -27,7 +27,7 @@ pub enum RebalanceState {
     None,
     /// Files are being moved.
     Running,
-    /// All files are placed according to the current ring.
+    /// The rebalance has ended by itself: the loads are even, or it has reached its limit of passes.
     Done,
     /// A client stopped the rebalance.
     Stopped,
@@ -40,11 +40,11 @@ pub struct RebalanceStatus {
     pub state: RebalanceState,
     /// The rate limit, in bytes per second.
     pub rate: u64,
-    /// Number of files that were moved.
+    /// Number of files with a moved part. A file counts once for each extent, and for each pass that moves it.
     pub moved: u64,
-    /// Total size of the moved files, in bytes.
+    /// Total size of the moved parts, in bytes.
     pub bytes: u64,
-    /// Number of files that the last pass could not move.
+    /// Number of extents that the last pass could not move. Clients see it as a number of files.
     pub left: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The ring's share in a change of members, a backup and a recovery.
+//! What the ring does when an operator changes the cluster's members, takes a backup, or recovers the cluster.
 
 use crate::base::error::CallError;
 use crate::base::id::NodeId;
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 /// Bytes of a file in one answer.
 const RANGE_BYTES: u64 = 4 << 20;
-/// Pause between two looks at something that the ring does by itself.
+/// Polling interval while waiting for the ring's background work, such as a drain.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The ring's files, for the commands of `nodewright cluster`.
@@ -76,7 +76,7 @@ impl FileStore for RingFiles {
         }
         match node.ring().timeout(timeout).all(RingRequest::Drain(id.to_string()), Bytes::new()) {
             Ok(_) => Ok(None),
-            // The rest of the text tells clients of the ring's protocol what to send.
+            // Keep only the text before the colon. The rest tells clients of the text protocol which request to repeat.
             Err(RingError::Refused(RequestError { code: Some(ErrorCode::Busy | ErrorCode::Unavailable), text })) => {
                 std::thread::sleep(PAUSE);
                 Ok(text.split(':').next().map(String::from))
@@ -158,7 +158,8 @@ fn check_no_parts(node: &Running, id: NodeId, timeout: Duration) -> Result<Optio
     }
 }
 
-/// Returns the copies that a file should have. A restore must not make a present shortfall last.
+/// Returns the number of copies that a file should have. A backup records this instead of the current number, so that a
+/// file that lacks a copy now is not restored with too few.
 fn wanted_copies(node: &Running, name: &str) -> Result<Option<u64>, CallError> {
     let query = Query::File(checked(name).map_err(|why| failed(why.into()))?);
     match catalog::answer(&node.call(catalog::question(&query, Consistency::Stale), LOCAL_TIMEOUT)?.reply) {
@@ -172,7 +173,8 @@ fn range(replies: Vec<RingReply>) -> FileAnswer {
     FileAnswer::Range(pieces.map(RingReply::into_text).collect::<Vec<_>>().concat().into())
 }
 
-/// Tells a file that has changed or cannot be read from a ring that does not answer.
+/// Classifies the error of a read. A file that is gone, has shrunk or is unreadable gives an answer; a ring that does
+/// not respond gives an error.
 fn unread(error: RingError) -> Result<FileAnswer, CallError> {
     match error {
         RingError::Refused(RequestError { code: Some(ErrorCode::NotFound | ErrorCode::Range), .. }) => {

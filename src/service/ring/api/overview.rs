@@ -83,7 +83,8 @@ fn list(census: u64, after: Option<Bytes>, index: u64, members: BTreeSet<NodeId>
     });
 }
 
-/// Returns `None` until the catalog is open: a count without the files of the first ring would be wrong.
+/// Returns `None` until the catalog is open: the files of the old format are not all imported before that, so a count
+/// would be wrong.
 fn decode(answer: Answer, members: &BTreeSet<NodeId>) -> Option<FileList> {
     let (Answer::Files(page), false) = (answer, members.is_empty()) else { return None };
     let describe = |(name, file): &(FileName, File)| {

@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 /// "level" is the [cluster level](crate::protocol::replicated_log) from which on all replicas know the command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
-    /// Opens the pushes of an entry node from the number `first` on, which it has never used. Ends all other pushes of
-    /// that node, also those of earlier incarnations.
+    /// Opens all pushes of an entry node with a number of at least `first`. The node must never have used these
+    /// numbers. Ends all other pushes of that node, also those of earlier incarnations.
     Register {
         entry: Incarnation,
         first: u64,
@@ -27,8 +27,8 @@ pub enum Command {
     Revoke(Incarnation),
     /// Ends the pushes that an entry node has given up.
     Settle(Incarnation, Settlement),
-    /// Makes an open push the content of a file. The settlement must end that push. It applies even if the file is
-    /// refused.
+    /// Makes an open push the content of a file. The settlement must end that push. The settlement takes effect even if
+    /// the file is refused.
     Store {
         file: NewFile,
         extent: Extent,
@@ -46,8 +46,9 @@ pub enum Command {
         undo_ms: u64,
     },
     /// For `NODE REBUILD`: adds a file that a disk knows from a lost log, at most once. An existing file is replaced
-    /// only if it was restored too, and is older. If it is unknown which of the two is older, the outcome is `Done`
-    /// instead of a version, and an undo switches to the other content.
+    /// only if it is older, and was restored too or (from level 3 on) the disk's content comes from the lost tail of a
+    /// recovered log. If it is unknown which of the two is older, the outcome is `Done` instead of a version, and an
+    /// undo switches to the other content.
     Restore {
         name: FileName,
         file: File,
@@ -74,7 +75,8 @@ pub enum Command {
     AbortUpload(PushId),
     /// Begins to move up to 1,000 parts. It replaces earlier moves of these parts.
     Move(Vec<PartMove>),
-    /// The new holders have these parts of the `Move` at index `begun`.
+    /// Finishes the `Move` at the log index `begun` for these parts: their targets have the chunks, and become the
+    /// holders.
     Moved {
         begun: u64,
         parts: Vec<PartId>,
@@ -128,7 +130,8 @@ pub enum Command {
     SetLabels {
         name: FileName,
         expected: u64,
-        /// The [digest](Labels::digest) of the current labels. The version does not show a change of these.
+        /// The [digest](Labels::digest) of the current labels. It is compared too, because a change of labels leaves
+        /// the version as it is.
         replaces: Hash,
         labels: Labels,
         mtime_ms: u64,
@@ -141,8 +144,9 @@ pub enum Command {
     },
     /// Needs level 3.
     Barrier(Barrier),
-    /// Keeps the extents of all contents up to the version `through` for a backup, also if their files change. The hold
-    /// ends after five minutes unless it is repeated, or at once without a version. Needs level 3.
+    /// For a running backup: keeps the extents of all contents up to the version `through`, even if their files change.
+    /// The hold ends after five minutes unless the command is repeated. With `through` set to `None`, it ends at once.
+    /// Needs level 3.
     Hold {
         backup: u64,
         through: Option<u64>,
@@ -229,8 +233,8 @@ pub struct Completion {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartMove {
     pub part: PartId,
-    /// The holders that the leader has seen. If they have changed, the part is skipped: the leader would send no put to
-    /// a node that it wrongly takes for a holder.
+    /// The holders as the leader has read them. If they have changed since, the part is skipped. Otherwise a node that
+    /// has stopped being a holder could become one again without getting the chunk.
     pub from: Vec<NodeId>,
     /// The new holders. If they equal `from`, the command only cancels the part's pending move.
     pub to: Vec<NodeId>,
@@ -253,7 +257,7 @@ pub enum NodeChange {
     /// The node has this address. A new node, or one that has left, becomes a member, and its address decides its
     /// position in the ring.
     Enter(String),
-    /// The node comes directly before this one.
+    /// Moves the node directly before the given node in the ring's order.
     Precede(NodeId),
     /// The member has been dead for too long.
     Away,

@@ -22,7 +22,7 @@ pub(super) struct Extents {
     restored: Table<()>,
     /// The chunks of each node that holds any.
     totals: BTreeMap<NodeId, Totals>,
-    /// The totals of all extents, without counting their copies.
+    /// The number and the length of all extents. Each counts once, however many copies it has.
     sum: Totals,
 }
 
@@ -53,7 +53,7 @@ impl Extents {
         &self.totals
     }
 
-    /// Returns the length of all extents, without their copies.
+    /// Returns the length of all extents. Each counts once, however many copies it has.
     pub(super) fn bytes(&self) -> u64 {
         self.sum.bytes
     }
@@ -110,7 +110,7 @@ impl Extents {
         (1..=parts).for_each(|part| _ = self.moves.remove(&numbered_key(push, part)));
     }
 
-    /// A planted bug.
+    /// A planted bug: removes an extent without updating the totals.
     pub(super) fn remove_uncounted(&mut self, push: PushId) {
         self.by_push.remove(&push_key(push));
     }

@@ -12,8 +12,8 @@ use crate::service::ring::name::FileName;
 use crate::service::ring::text::ExpectedVersion;
 use serde::{Deserialize, Serialize};
 
-/// A recovered log continues at an index that equals the microseconds since 1970. A log that began empty never reaches
-/// this index.
+/// An index of at least this value shows that the log was recovered: such a log continues at an index that equals the
+/// microseconds since 1970, whereas a log that began empty never gets this far.
 const RECOVERED_INDEX_MIN: u64 = 1 << 40;
 
 /// The kind of a row in the table of older contents. The first three say how a content stopped being current. The
@@ -24,13 +24,13 @@ pub(super) enum Displaced {
     Replaced,
     /// Replaced by equal bytes. No undo brings it back, but running downloads still read it. From level 3 on.
     Repeated,
-    /// A marker for guards. Its version is the index of a change that left no version of its own, such as new labels.
-    /// From level 3 on.
+    /// A marker by which `Command::Guarded` detects a change that left no new version, such as new labels. The row's
+    /// version is the log index of that change. From level 3 on.
     Traced,
     /// A marker for a running backup, which needs all contents up to the row's version. From level 3 on.
     Hold,
-    /// A content that a backup needs, keyed by its first push. The row takes over the pushes when the content's last
-    /// other row goes.
+    /// A content that a backup needs, keyed by its first push. The row has no pushes at first. It takes them over when
+    /// the content is neither current nor kept for an undo any more, which keeps their extents alive.
     Held,
 }
 
@@ -93,8 +93,8 @@ fn places_of(name: &str) -> impl Iterator<Item = &str> {
     ["", name].into_iter().chain(name.match_indices('/').map(|(at, _)| &name[..=at]))
 }
 
-/// Returns a `Hold` or `Held` row. It reuses `size` for the index `begun` at which the hold began; for `Held`, the
-/// newest hold that covers the content.
+/// Returns a `Hold` or `Held` row. Its field `size` stores `begun`, the log index at which the hold began. For `Held`,
+/// that is the beginning of the newest hold that covers the content.
 fn hold_row(version: u64, begun: u64) -> Content {
     Content { version, size: begun, ..Content::default() }
 }
@@ -137,7 +137,8 @@ impl Files {
         self.older.get(&older_key(key(name), how)).map(|older| older.content)
     }
 
-    /// Returns the version of a change at the index `at`. After a lost log, a restored version can be above the index.
+    /// Returns the version that a change at the log index `at` gives the file. That is `at`, unless the name already
+    /// has such a high version, as a file that was restored from a lost log can.
     ///
     /// # Errors
     /// The file is not as `expected`.
@@ -274,8 +275,8 @@ impl Files {
         })
     }
 
-    /// Returns whether restoring `content` would push a restored content out of the undo slot, although that one may be
-    /// the newer.
+    /// Returns whether restoring `content` would evict an earlier restored content that is kept for an undo, although
+    /// that one may be the newer of the two.
     pub(super) fn would_drop_a_candidate(&self, name: &FileName, content: &Content) -> bool {
         let is_older = |it: &Content| it.version < content.version && it.mtime_ms <= content.mtime_ms;
         self.get_older(name, Displaced::Replaced).is_some_and(|it| it.is_restored && !is_older(&it))
@@ -324,8 +325,8 @@ impl Files {
         self.keep_under(&key, Displaced::Hold, hold_row(through, begun), until);
     }
 
-    /// Considers the holds that cover `version` and began up to the index `begun_by`. Returns their latest expiry and
-    /// their latest beginning.
+    /// Returns the latest expiry and the latest beginning among the backup holds that cover `version` and began at or
+    /// before the index `begun_by`. Returns `None` if there is no such hold.
     fn held(&self, version: u64, begun_by: u64) -> Option<(u64, u64)> {
         let holds = self.older.below(&[Displaced::Hold as u8]).map(|(_, hold)| hold);
         let covering = holds.filter(|hold| version <= hold.content.version && begun_of(&hold.content) <= begun_by);

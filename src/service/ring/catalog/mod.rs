@@ -33,10 +33,10 @@
 //! 2. For a surplus copy, each holder confirms that it has an intact, synced copy.
 //! 3. The node deletes the chunk if its mark is unchanged. Each put changes the mark, and so does each confirmation.
 //!
-//! The index alone cannot protect a copy, because a node can lose a chunk with its record, and get it back with an
-//! older index. Two nodes whose replicas differ could then each take the other for the holder, and both delete. With
-//! the marks, the one that confirms later keeps its copy. Garbage needs no confirmation, because an extent that is gone
-//! never returns.
+//! Steps 2 and 3 are needed because the index alone cannot protect a copy: a node can lose a chunk with its record, and
+//! get it back with an older index. Two nodes whose replicas differ could then each take the other for the holder, and
+//! both delete. With the marks, a node that confirms its copy to the other thereby cancels its own pending deletion.
+//! Garbage needs no confirmation, because an extent that is gone never returns.
 //!
 //! `tests/lab/tests/models/ring` checks these rules, and finds a fault if any one of them is left out.
 //!

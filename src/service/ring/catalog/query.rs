@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 /// Maximum number of rows that one query reads or returns.
 pub(super) const PAGE_ROWS_MAX: usize = 1000;
 
-/// A query. Each has the [`Answer`] of the same name, and a cost that does not grow with the catalog.
+/// A query. Each has the [`Answer`] of the same name unless it says otherwise, and a cost that does not grow with the
+/// catalog.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Query {
     /// The current content of a file.
@@ -26,7 +27,8 @@ pub enum Query {
     Upload(PushId, u16),
     /// The moves that have begun, after this part.
     Moves(Option<PartId>),
-    /// The state of these pushes, and whether `node` needs these chunks. `log` is the id of the log that is asked.
+    /// For the reconciler: the state of these pushes, and whether `node` needs these chunks. `log` is the id of the log
+    /// that is asked.
     Inspect {
         node: NodeId,
         log: u64,
@@ -214,7 +216,7 @@ pub struct StoredPush {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChunkRecord {
     pub part: PartId,
-    /// The id of the log that its last put named.
+    /// The id of the log that the chunk's last put named.
     pub log: u64,
     /// The highest index of that log that a put named.
     pub since: u64,
@@ -240,7 +242,7 @@ pub enum Verdict {
 pub enum Change {
     /// The extent is new or gone, has other holders or moves, or has begun or stopped being current.
     Extent(PushId),
-    /// The nodes or the rebalance.
+    /// The nodes or the status of the rebalance have changed.
     Overview,
 }
 
@@ -311,6 +313,7 @@ pub struct Overview {
     /// The memory of the catalog and its limit, in bytes.
     pub bytes: u64,
     pub bytes_max: u64,
-    /// The catalog's clock in milliseconds, if something waits for it.
+    /// The catalog's clock in milliseconds. `None` if nothing can expire, so that the leader need not advance the
+    /// clock.
     pub clock: Option<u64>,
 }

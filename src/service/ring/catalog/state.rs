@@ -47,8 +47,8 @@ const HOLD_MS: u64 = 300_000;
 /// The undo period of a content that a rebuild has replaced, in milliseconds.
 const REBUILD_UNDO_MS: u64 = 86_400_000;
 
-/// A node proposes a refused write again within this many milliseconds. If the replaced file's time is further ahead
-/// than that, it came from a wrong clock.
+/// A node proposes a refused write again within this many milliseconds. A new content inherits the modification time of
+/// the replaced one if that is later by at most this much. A time further ahead came from a wrong clock.
 const REPETITION_MS: u64 = 5000;
 
 /// Maximum number of parts in one command. One entry also expires about this many extents at most.
@@ -318,7 +318,8 @@ impl Catalog {
         }
     }
 
-    /// Ends the push of `extent`. If it was open, `keep` decides about the extent.
+    /// Ends the push of `extent` by applying `settlement`. If the push was open and the extent is acceptable, first
+    /// calls `keep`, which stores or refuses the extent.
     fn end_push(
         &mut self,
         at: u64,
@@ -400,7 +401,8 @@ impl Catalog {
 
     fn undo(&mut self, at: u64, name: FileName, expected: Option<ExpectedVersion>, undo_ms: u64) -> Decided {
         let version = self.files.next_version(&name, expected, at)?;
-        // If the nodes have different times for undo, a deleted content can expire before the one that it has replaced.
+        // If the nodes have different undo periods, a deleted content can expire before the one that it had replaced.
+        // Refuse the undo then, because it would bring back that older content.
         check(self.level < UNDO_LEVEL || self.files.has_newest(&name), Refusal::NothingBefore)?;
         self.touch(at, &name);
         let undone = self.files.get(&name).filter(|_| self.level >= UNDO_LEVEL);
@@ -426,7 +428,7 @@ impl Catalog {
         check(is_newer || is_doubtful, Refusal::Known)?;
         if !content.pushes.iter().all(is_new) {
             // If an open upload or a deleted content still has these bytes, then the log has lost the entry that made
-            // them the file. Report that as a doubt.
+            // them the file. Answer `Done`, which the rebuild counts as a file whose right content is unknown.
             let is_in_use: bool = content.pushes.iter().any(|push| self.extents.contains(*push));
             let is_lost: bool = self.level >= UNDO_LEVEL && self.files.was_lost(&name, &content, at);
             return check(is_in_use && is_lost, Refusal::Known).map(|()| Outcome::Done);
@@ -468,7 +470,8 @@ impl Catalog {
         Outcome::Version(version)
     }
 
-    /// Reports the first extent of a file as changed, so that its holders update the file's label on their disks.
+    /// Reports the first extent of a file as changed, so that its holders update their copy of the file's catalog entry
+    /// (`chunk_store::Label`).
     fn touch(&mut self, at: u64, name: &FileName) {
         if let Some(&push) = self.files.get(name).as_ref().and_then(|content| content.pushes.first()) {
             self.changes.push(at, Change::Extent(push));
@@ -758,7 +761,7 @@ impl Catalog {
         self.tables().map(Rows::bytes).sum()
     }
 
-    /// Continues from a snapshot at `index`.
+    /// Replaces the whole state with that of a snapshot at `index`, and recomputes the values that are derived from it.
     fn replace(&mut self, (head, tables): (Head, [Rows; TABLES]), index: u64) {
         let [current, older, ends, extents, moves, restored, uploads @ ..] = tables;
         (self.head, self.changes) = (head, Changes::starting_after(index));

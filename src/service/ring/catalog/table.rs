@@ -12,7 +12,8 @@ use std::cmp::Ordering;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-/// Memory of a row beside its bytes: two counters, the allocator's header and padding, and a slot in the tree.
+/// Memory overhead of a row, in bytes: the two reference counts, the allocator's header and padding, and a slot in the
+/// tree.
 const ROW_BYTES: u64 = 56;
 
 /// The length of the key in two bytes, the key, and the value. Rows compare by their keys.

@@ -1,8 +1,8 @@
 //! Uploads: contents that are built from several pushes, because their length is unknown or their parts come in any order.
 //!
 //! An upload into an S3 bucket cannot be completed after the bucket's last file is gone. Released versions keep such an
-//! *orphan*, and `apply` must give the same results as they do. Each replica notes it and hides it from clients, and
-//! the leader aborts it with the next command.
+//! *orphan*, and `apply` must give the same results as they do. So `apply` does not remove an orphan. Each replica
+//! notes it outside the replicated state and hides it from clients, and the leader proposes an `AbortUpload` for it.
 
 use super::content::Labels;
 use super::query::{PAGE_ROWS_MAX, Page, UploadRow};

@@ -89,8 +89,9 @@ pub enum Request {
     /// Writes the next bytes of a chunk. Offset 0 starts the chunk over, and reserves its space. A refusal discards all
     /// bytes so far.
     ///
-    /// A stream does not know its length in advance. So the put with the seal may name a shorter length than the first
-    /// one did, if the chunk is the only part of its extent and still needs a file of its own.
+    /// A stream does not know its length in advance. So the last put, which has the seal, may declare a shorter chunk
+    /// than the first put did. That is allowed if the chunk is the only part of its extent, and is still large enough
+    /// for a file of its own.
     Put { head: Head, offset: u64, seal: Option<Seal> },
     /// Confirms a copy: verifies the stored chunk, and then records it as a strict put would. If the store does not
     /// know the chunk, it tries the file `name` in `unlisted/`.
@@ -122,7 +123,7 @@ pub struct PartInfo {
 }
 
 impl PartInfo {
-    /// The last read of the chunk has failed. A download may still try it.
+    /// The value of `checked_ms` which means that the last read of the chunk has failed. A download may still try it.
     pub const UNREADABLE: Option<u64> = Some(0);
 }
 
@@ -268,7 +269,7 @@ pub struct TakeDamage {
 pub struct Damage {
     /// The number of chunks whose last read has failed.
     pub unreadable: u64,
-    /// This and the next count cover the time since the node started.
+    /// The number of failed reads. Like `lost_packs`, it counts since the node started.
     pub read_errors: u64,
     pub lost_packs: u64,
     /// Describes the newest fault for the operator, until all copies are repaired.

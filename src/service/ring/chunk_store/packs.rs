@@ -17,7 +17,8 @@ pub const PACKS: &str = "ring/packs";
 /// The open pack is closed early if most of it, and at least 1/`EARLY` of a full pack, is no longer needed.
 const EARLY: u32 = 64;
 
-/// While space is low, a pack is compacted as soon as 1/`THRIFT` of it is no longer needed. Otherwise it takes half.
+/// While space is low, a pack is compacted as soon as 1/`THRIFT` of it is no longer needed. Otherwise half of the pack
+/// must be unneeded.
 const THRIFT: u32 = 32;
 
 /// After the disk has refused a write, space counts as low for this many maintenance rounds: one day.
@@ -50,7 +51,8 @@ enum Condition {
     Suspect,
     /// Startup could not read all of the pack. The unread part may hold the last copy of a chunk, so the pack stays.
     PartlyKnown,
-    /// As `PartlyKnown`, but the node has all its copies in other packs. A compaction moves the pack to the quarantine.
+    /// As `PartlyKnown`, but the node lacks no copy any more, so the unread part is not needed. A compaction moves the
+    /// pack to the quarantine.
     Dispensable,
 }
 
@@ -96,8 +98,8 @@ pub(super) struct Packs {
 }
 
 impl Packs {
-    /// Takes the `closed` packs with their lengths, and opens a new pack after the number `highest`. An old pack is
-    /// never continued, because it may end in a write whose sync failed.
+    /// Starts from the `closed` packs with their lengths, and opens a new pack after the number `highest`. An old pack
+    /// is never continued, because it may end in a write whose sync failed.
     pub(super) fn new(bytes_max: u32, highest: u32, closed: impl Iterator<Item = (u32, u32)>) -> Self {
         let mut all = BTreeMap::from_iter(closed.map(|(pack, bytes)| (pack, Usage { bytes, ..Usage::default() })));
         debug_assert!(all.keys().all(|pack| *pack <= highest), "no number is used twice");
@@ -328,8 +330,8 @@ impl Packs {
     }
 }
 
-/// Syncs a pack that gets no more records, and writes its index. Without the index, a start only takes longer.
-/// Returns the checksum of the index.
+/// Syncs a pack that gets no more records, and writes its index. A failed write of the index is ignored: the next
+/// startup then reads the pack itself, which only takes longer. Returns the checksum of the index.
 pub(super) fn write_index(pack: u32, summaries: &[(Place, Summary)], effects: &mut Effects) -> u32 {
     let (checksum, bytes) = encode_checked(&summaries);
     effects.disk(DiskOp::Sync { name: pack_path(pack) }, Waiter::Required);
@@ -373,7 +375,7 @@ impl PackList {
     }
 }
 
-/// Bytes of one read. Other operations of the node's disk wait for it.
+/// The length of one read of a pack. It is limited because all other operations of the node's disk wait for the read.
 const READ_BYTES: usize = 1 << 20;
 /// The length of one read after an I/O error.
 const CAREFUL_BYTES: usize = 16 << 10;

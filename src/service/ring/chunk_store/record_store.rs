@@ -27,7 +27,7 @@ use std::ops::RangeInclusive;
 /// Further chunks are refused while this many bytes wait for a batch.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 
-/// A caller, and its answer once its record is as durable as it has asked.
+/// A waiting caller, and the response that it gets once its record has the requested durability.
 pub(super) type Caller = (Reply<Ask>, Response);
 
 /// Why a record is written, which decides what happens once it is.
@@ -64,7 +64,7 @@ pub(in crate::service::ring) struct RecordStore {
     needs_sync: bool,
     /// The folders that the next batch syncs.
     folders: BTreeSet<String>,
-    /// Chunks that were acknowledged for the next group sync, with whether each has a file.
+    /// Chunks that were put at the durability `group` and wait for the next group sync, with whether each has a file.
     unsynced: Vec<(PartId, bool)>,
     /// Chunks that are being put or verified, and how often. They cannot be deleted.
     pinned: BTreeMap<PartId, u32>,
@@ -220,7 +220,8 @@ impl RecordStore {
         self.index.set_unreadable(id);
     }
 
-    /// Marks the chunks of a pack whose records were not `read`. Returns whether there are any.
+    /// After a failed read of a pack, marks as unreadable each of its chunks whose record is not in `read`. Returns
+    /// whether there are any.
     fn pack_failed(&mut self, pack: u32, read: &BTreeSet<Place>, error: &io::Error) -> bool {
         let unread = Vec::from_iter(self.index.chunks_in(pack).filter(|(_, place)| !read.contains(place)));
         unread.iter().for_each(|(id, _)| self.index.set_unreadable(*id));
@@ -240,7 +241,8 @@ impl RecordStore {
 
     // --- labels ---
 
-    /// Sets the label of a push, or removes the one that `log` has given.
+    /// Sets the label of a push. With `None`, removes the label, but only if it belongs to `log`: a label of another
+    /// log is still needed for `NODE REBUILD`.
     pub(in crate::service::ring) fn set_label(&mut self, push: PushId, label: Option<Label>, log: u64) {
         let (wanted, before) = (label.as_ref().map(stamp), self.index.label(push));
         let present = self.new_labels.get(&push).copied().unwrap_or(before.map(|it| it.stamp));
@@ -309,8 +311,9 @@ impl RecordStore {
 
     /// Starts the next batch, unless one is in flight.
     pub(super) fn flush(&mut self, effects: &mut Effects) {
-        // Closing normally follows a batch, but two cases cannot wait. A repaired copy must not go into a pack that has
-        // failed a read. And a full disk takes no more batches, so its open pack would never be compacted.
+        // The open pack is normally closed after a batch, but in two cases it must be closed before the next one. A
+        // repaired copy must not go into a pack that has failed a read. And a full disk takes no more batches, so its
+        // open pack would never be compacted.
         if self.batch.is_none() && (self.packs.is_open_suspect() || self.packs.is_space_low()) {
             self.packs.close_if_due(effects);
         }
@@ -415,7 +418,8 @@ impl RecordStore {
         }
     }
 
-    /// Returns whether `stamp` belongs to the wanted label of `push`.
+    /// Called when a label was written. Returns whether it is still the wanted label of `push`, and stops tracking the
+    /// push unless a newer label is pending.
     fn takes_label(&mut self, push: PushId, stamp: u64) -> bool {
         let wanted = self.new_labels.get(&push).copied().flatten();
         if wanted.is_none_or(|wanted| wanted == stamp) {

@@ -61,7 +61,8 @@ pub(super) struct Startup {
     orphans: Vec<u32>,
     /// The length of each large chunk's file that no record has claimed yet.
     files: BTreeMap<PartId, u64>,
-    /// The files that are named as parts, by their paths, with their lengths.
+    /// The length of each file with a name like `x.part-001-of-003`, by path. These are visible names, or parts in the
+    /// old format.
     parts: BTreeMap<String, u64>,
     has_format: bool,
     has_first_log: bool,
@@ -249,7 +250,8 @@ impl Step {
     }
 }
 
-/// Adds the next bytes of a file that a start can do without. Returns whether more may follow.
+/// Appends the next bytes of an optional file (an index or the list of packs). A read error counts as the end of the
+/// file. Returns whether more may follow.
 fn append(so_far: &mut Vec<u8>, read: io::Result<Bytes>) -> bool {
     let bytes = read.unwrap_or_default();
     so_far.extend_from_slice(&bytes);

@@ -51,7 +51,8 @@ impl VisibleNames {
     pub(super) fn set(&mut self, Labelled { push, label, shown }: &Labelled, index: &Index, effects: &mut Effects) {
         let visible = |&(part, is_owner): &(u16, bool)| {
             let (id, label) = (PartId { push: *push, part }, label.as_ref()?);
-            // The last part of a large file may be small. People expect all parts of a file, or none.
+            // The last part of a large file may be small. Show it anyway if the first part is large, because people
+            // expect all parts of a file, or none.
             let layout = label.file.extents.first()?.layout;
             let chunk =
                 index.chunk(id).filter(|it| it.has_file || self.shows_small || layout.bytes(1) >= LARGE_BYTES)?;

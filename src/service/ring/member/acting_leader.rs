@@ -11,8 +11,8 @@ use crate::base::time::Time;
 use crate::service::ring::netmap::NodeStatus;
 use std::time::Duration;
 
-/// A leader that runs a ring shows that within this time: it enters the ring, or imports more files from the old
-/// format.
+/// A leader that runs a ring shows a sign of that within this time: it enters the ring, or imports more files from the
+/// old format. Without such a sign, a member takes over its work.
 const TAKEOVER_AFTER: Duration = Duration::from_secs(3);
 
 /// What this node knows about the log's leader.
@@ -33,8 +33,8 @@ impl ActingLeader {
         self.leader.is_some()
     }
 
-    /// Returns whether this node does the leader's work. While the conversion `is_blocked`, even a leader with a ring
-    /// does nothing, so that time does not count.
+    /// Returns whether this node does the leader's work. While the conversion from the old format `is_blocked`, even a
+    /// leader with a ring shows no sign of it, so that time does not count towards a takeover.
     pub(super) fn leads(&mut self, is_blocked: bool, env: &Env<'_, '_, impl Host>) -> bool {
         let (topology, overview) = (&env.shared.topology, env.shared.topology.overview());
         if self.leader.is_none_or(|leader| leader == env.me() || topology.get(leader).is_some()) {

@@ -30,7 +30,7 @@ enum Kind {
 
 struct Audit {
     kind: Kind,
-    /// The copies that are not asked for yet, each with the bytes that its holder will read.
+    /// The copies whose holders are still to be asked, each with the bytes that its holder will read.
     todo: VecDeque<(NodeId, PartId, NamedCopy, u64)>,
     /// The copies that were asked for, by the number of the request, which counts from 0.
     open: BTreeMap<usize, (NamedCopy, u64)>,
@@ -340,7 +340,7 @@ struct Count {
     is_repairing: bool,
     /// A node whose repairs fail, and why.
     obstacle: Option<(NodeId, StoreError)>,
-    /// The requests of this step: for one copy, or with `None` for all copies of a node.
+    /// The questions of this step: whether a node has the given part, or with `None` whether it has all its copies.
     questions: Vec<(NodeId, Option<PartId>)>,
     asked: usize,
     answered: usize,
@@ -352,7 +352,7 @@ struct Count {
 }
 
 /// The running requests for a what-if or a heal. Both count the real copies of all files. They first ask each node
-/// whether it has all its copies, and then, page by page, ask the other nodes for each copy.
+/// whether it has all its copies, and then, page by page, ask each node that said no about each of its copies.
 ///
 /// A heal first makes each node check its disk. It then counts again and again, until no copy is missing, or the
 /// remaining repairs have failed.

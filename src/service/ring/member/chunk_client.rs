@@ -205,7 +205,8 @@ impl ChunkClient {
         self.open.iter().filter(|(_, open)| is_chosen(open)).map(|(number, _)| *number).collect()
     }
 
-    /// Ends a request for its requester. A read that was sent stays in its window for as long as the holder may work on it.
+    /// Tells the requester that its request got no answer. A read that was already sent stays open without a requester,
+    /// and keeps its place in the window for as long as the holder may work on it.
     fn give_up(&mut self, number: u64, now: Time) {
         match self.open.get_mut(&number) {
             Some(open) if open.window.is_some() && open.unsent.is_none() && open.requester != Requester::Nobody => {
@@ -247,7 +248,8 @@ impl ChunkClient {
     }
 }
 
-/// The windows of all nodes for the bulk reads of one holder add up to about this many bytes. Short reads add half of that.
+/// About the most bytes of bulk reads that all nodes together have outstanding at one holder. Each node's window is its
+/// share of this. The windows for short reads add half as much again.
 const HOLDER_BYTES: u64 = 32 << 20;
 const WINDOW_BYTES_MIN: u64 = 2 << 20;
 const WINDOW_BYTES_MAX: u64 = 8 << 20;

@@ -25,10 +25,10 @@ use std::time::Duration;
 /// meanwhile.
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-/// The nodes are asked again after this time for a chunk that a download needs.
+/// If a download still needs a chunk, the nodes are asked about that chunk again after this time.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// Pause between two questions to the nodes, so that many deletions share one.
+/// Pause between two rounds of asking the nodes which chunks their downloads need, so that many deletions share one.
 const QUESTION_PAUSE: Duration = Duration::from_millis(200);
 
 /// Maximum number of chunks that wait. The reconciler finds the others again.
@@ -53,7 +53,8 @@ pub(super) struct Collector {
     /// Chunks that a download has needed, each with the time of the next question.
     in_use: VecDeque<(Time, PartId)>,
     readers: Readers,
-    /// The chunks of the open question, and the earliest time of the next one.
+    /// The chunks about which the nodes are being asked whether a download needs them, and the earliest time of the
+    /// next such question.
     asked: Vec<PartId>,
     next_question: Time,
     /// Chunks that no download needs.
@@ -121,12 +122,13 @@ impl Collector {
         std::mem::take(&mut self.kept)
     }
 
-    /// Takes a node's answer to the question for its downloads.
+    /// Handles a node's answer to the question which pushes its downloads still need.
     pub(super) fn on_readers_answer(&mut self, round: u64, node: NodeId, heard: NodeAnswer, now: Time) {
         self.readers.on_answer(round, node, heard, now);
     }
 
-    /// Sorts the chunks of a question that all nodes have answered, and asks the next one.
+    /// Once all nodes have answered, moves each chunk of the question to `in_use` or `unused`. Then asks about the next
+    /// chunks that are due.
     fn ask_readers(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let (Some(needed), now) = (self.readers.needed(), env.now()) else { return };
         for id in self.asked.drain(..) {

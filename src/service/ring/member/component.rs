@@ -53,7 +53,7 @@ pub const NAME: &str = "ring";
 /// Interval between deadline checks.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The totals of the catalog are read after this many ticks.
+/// The catalog's overview, the faults of the disk and the cluster's time are polled every this many ticks.
 const OVERVIEW_TICKS: u64 = 5;
 
 /// Maximum number of other members' requests that the local store has not answered. Further requests are refused.
@@ -148,7 +148,8 @@ impl Machines {
             topology.overview().is_open && !env.shared.config.takes_default_copies,
             !matches!(request, RingRequest::Ping | RingRequest::Cluster | RingRequest::Status),
         );
-        // After a restart, a removed replica may not know of its removal from the log. It only finds no leader.
+        // After a restart, a removed replica may not know of its removal from the log, and merely finds no leader. So a
+        // node that has left the ring and knows no leader counts as removed too.
         if self.is_removed
             || !self.acting_leader.knows_leader()
                 && topology.get(env.me()).is_some_and(|it| it.state == NodeState::Left)
@@ -422,7 +423,8 @@ impl Machines {
                     false => self.on_outcome(requester, Err(Failure::NotDone), env),
                 }
             }
-            // A leader may be elected within the time that is left.
+            // Only this attempt has timed out. Repeat the query, because a leader may be elected within the time that
+            // is left.
             Signal::Found(open, deadline, None) if deadline <= now && now < open.until => env.repeat(open),
             Signal::Found(open, _, found) => self.on_query_result(open.requester, found, env),
             Signal::Served(source, touched, heard) => {

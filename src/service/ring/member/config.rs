@@ -16,8 +16,8 @@ pub struct Config {
     pub wall_ms: Arc<dyn Fn(Time) -> u64 + Send + Sync>,
     /// The replication factor: how many nodes store each part. Default: 2.
     pub copies: u8,
-    /// The operator has not chosen `copies`, so the number that was chosen when the ring was created replaces it.
-    /// Default: no.
+    /// Whether the operator has left `copies` unset. The member then replaces `copies` with the default that was
+    /// decided when the ring was created, and clears this flag. Default: no.
     pub takes_default_copies: bool,
     /// Whether a push succeeds with one copy although more are wanted, in a ring of several nodes. Default: no.
     pub allows_one_copy: bool,

@@ -165,7 +165,7 @@ pub(super) struct Connections {
     woken: BTreeSet<ClientId>,
     outputs: Vec<Output>,
     now: Time,
-    /// Until then, clients on connections can change nothing: see [`BACKLOG_TIME`].
+    /// After a pause of this node, writes of clients on connections are refused until this time: see [`BACKLOG_TIME`].
     backlog_until: Time,
 }
 
@@ -255,8 +255,9 @@ impl Connections {
 
     /// Sets the time of all calls that follow.
     ///
-    /// A long pause of this node resets all connections. A write that has waited through it could arrive after the log
-    /// has forgotten its session. And a suspended machine misses the resets of clients that have given up.
+    /// After a long pause of this node, all connections are reset, for two reasons. A write that has waited through the
+    /// pause could reach the log after the log has forgotten its session. And a suspended machine misses the resets of
+    /// clients that have given up.
     pub(super) fn set_time(&mut self, now: Time) {
         // The time before the first input is no pause.
         if self.now > Time::ZERO && now.since(self.now) > GAP_MAX {

@@ -33,7 +33,8 @@ impl DefaultCopies {
     pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
         if env.shared.config.takes_default_copies && env.shared.topology.overview().is_open && !self.is_asking {
             self.is_asking = true;
-            // The entry precedes the opening in the log, so the local replica has it. No majority is needed.
+            // The map's entry is committed before the command that opens the catalog, so the local replica has it. No
+            // majority is needed.
             let get = Get { keys: vec![KEY.into()], level: Consistency::Stale };
             env.cx.call(get, env.cx.now() + TIMEOUT, |read| Signal::DefaultCopies(read.ok().map(|it| it.value)));
         }

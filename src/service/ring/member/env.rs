@@ -43,7 +43,7 @@ pub(in crate::service::ring) struct Shared {
     pub(super) configured_voters: usize,
     /// Whether further initial voters may still enter the ring. A ring of one node then does not settle for one copy.
     pub(super) expects_initial_voters: bool,
-    /// The last known date on which the voters agree, and when it was read.
+    /// When the cluster's time was last read, and that time: the milliseconds since 1970 on which the voters agree.
     pub(super) date: Option<(Time, u64)>,
     pub(in crate::service::ring) topology: Topology,
     pub(super) zones: Zones,
@@ -75,8 +75,8 @@ impl<C: Host> Env<'_, '_, C> {
     pub(in crate::service::ring) fn wall_ms(&self) -> u64 {
         let own = (self.shared.config.wall_ms)(self.now());
         let agreed = self.shared.date.map(|(at, date_ms)| date_ms + self.now().since(at).as_millis() as u64);
-        // Clients compare the times of files, so one wrong clock must not set them. A difference of up to 500 ms is
-        // only the delay of the agreed time.
+        // Clients compare the times of files, so one wrong clock must not set them: use the cluster's agreed time if
+        // the local clock is off. A difference of up to 500 ms only reflects the delay of reading the agreed time.
         agreed.filter(|agreed| agreed.abs_diff(own) > 500).unwrap_or(own)
     }
 
@@ -142,8 +142,8 @@ impl<C: Host> Env<'_, '_, C> {
             return self.call_log(catalog::proposal(command), requester, decided);
         };
         match self.shared.clients.write_key(id).filter(|_| !planted!(self.shared.config.mutant, IgnoresSession)) {
-            // The log would remember a guard's refusal as the outcome of this key. So a write within a session has one
-            // attempt, which no change stops.
+            // The log would remember a guard's refusal as the outcome of this key. A retry with the same key would get
+            // that refusal again. So a write within a session is proposed once, with a guard that never refuses.
             Some(key) => {
                 let proposal = catalog::proposal(&Attempt::only(command).command());
                 let key = Some(RequestKey::new(key, &proposal.command));

@@ -32,7 +32,7 @@ const RUNNING_BYTES_MAX: u64 = 16 << 20;
 /// Further moves are refused while this many chunks wait, and the reconciler pauses.
 const WAITING_MAX: usize = 4096;
 
-/// Who wants a chunk.
+/// Why a chunk is fetched, and so who learns the result.
 pub(super) enum Reason {
     /// The reconciler. For a current file, this has the name of the part's file in the old format: see
     /// [`Request::Keep`].
@@ -259,7 +259,7 @@ impl Fetches {
         }
     }
 
-    /// Continues the fetches that wait for their rate.
+    /// Continues the fetches that their rate limit has paused.
     pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
         Vec::from_iter(self.running.keys().copied()).into_iter().for_each(|number| self.advance(number, env));
     }

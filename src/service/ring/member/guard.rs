@@ -28,8 +28,8 @@ impl Attempt {
         Attempt { command: catalog::encoded(command).into(), seen, refusals: 0 }
     }
 
-    /// Returns an attempt that no change stops. Unlike the bare command, it leaves the marker that other guards look
-    /// for.
+    /// Returns an attempt whose guard never refuses. Unlike the bare command, it leaves the marker that other guards
+    /// look for.
     pub(super) fn only(command: &Command) -> Self {
         Attempt::first(command, u64::MAX)
     }

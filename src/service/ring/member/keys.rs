@@ -19,7 +19,7 @@ const CUT_AFTER: Duration = Duration::from_millis(4500);
 /// The confirmed access keys, and the requests that wait for them.
 #[derive(Default)]
 pub(super) struct Keys {
-    /// The newest confirmed keys, with the start of their read.
+    /// The newest keys that a majority has confirmed, with the time at which that read began.
     confirmed: Option<(Time, KeyRing)>,
     is_reading: bool,
     next_read: Time,
@@ -166,7 +166,8 @@ fn need(request: &RingRequest) -> Option<Need<'_>> {
         Json(request) => {
             Need::Files(if request.only_reads() { Right::Read } else { Right::Write }, request.place().as_bytes())
         }
-        // With the other keys, an operator could go on after the removal of their own.
+        // No key may read the signing keys: its owner could use those of the other keys to keep access after a
+        // revocation.
         SigningKeys(_) => return None,
         Stale(request) => need(request)?,
     })

@@ -36,12 +36,12 @@ pub(super) struct MembershipSync {
     /// The index at which this incarnation has joined the log as a new replica, until it is a member of the ring.
     joined_at: Option<u64>,
     has_entered: bool,
-    /// What an operator has asked for: whether the node has left.
+    /// The pending requests of an operator: `true` if the node is to leave the ring, `false` if it is to return.
     ordered: BTreeMap<NodeId, bool>,
     /// The members that have been dead for so long that the log wants to remove them.
     overdue: BTreeSet<NodeId>,
     dead_since: BTreeMap<NodeId, Time>,
-    /// The voters of the log, without those that a warning has named since the voters last changed.
+    /// The voters of the log that `warn_of_votes` has not warned about yet. It is refilled when the voters change.
     unreported_voters: BTreeSet<NodeId>,
     stopwatch: Stopwatch,
     measured: Option<Measured>,
@@ -116,8 +116,8 @@ impl MembershipSync {
         let enters = match env.shared.topology.get(env.me()) {
             Some(own) if own.state == NodeState::Left => self.joined_at.is_some() && !self.has_entered,
             Some(own) => {
-                // Count as entered only once the replica has applied its own join. Before that, the entry may belong to
-                // an earlier node of this name, which the leader has yet to mark as left.
+                // Count as entered only once the replica has applied its own join. Before that, the catalog's row may
+                // belong to an earlier node of this name, which the leader has yet to mark as left.
                 self.has_entered |= self.joined_at.is_some_and(|index| env.shared.topology.applied() >= index);
                 own.address != env.shared.address
             }

@@ -54,7 +54,8 @@ impl Share {
         if size <= SHORT_BYTES { Share::SmallPushes } else { Share::Uploads }
     }
 
-    /// Returns how many transfers of a whole block may run. Smaller ones count with their size.
+    /// Returns how many transfers may run at once if each holds a whole block. A smaller transfer counts as its
+    /// fraction of a block.
     fn transfers_max(self) -> u64 {
         match self {
             // A download holds its block only once, and mostly waits for its client. Suspending it costs a second read.
@@ -115,8 +116,8 @@ impl Memory {
         self.transfers.get(&id).map(|it| (it.share, &self.shares[it.share as usize]))
     }
 
-    /// Returns whether transfers wait for the share of this one. Recent progress then saves no transfer from being
-    /// suspended: a slow but steady client would block the queue for its whole transfer.
+    /// Returns whether transfers wait for the share of this one. If so, even a transfer that has made progress recently
+    /// may be suspended: a slow but steady client would block the queue for its whole transfer.
     pub(super) fn is_contended(&self, id: ClientId) -> bool {
         self.usage_of(id).is_some_and(|(_, usage)| !usage.queue.is_empty())
     }

@@ -37,7 +37,8 @@ const BATCH: usize = 500;
 /// Pause after a pass that has left work.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// A rebalance ends after this many passes that move something. Each write of a client makes the loads uneven again.
+/// A rebalance ends after this many passes that move something, or after twice as many while some moves fail. It needs
+/// a limit, because each write of a client makes the loads uneven again.
 const MOVING_PASSES_MAX: u8 = 5;
 
 /// A rebalance ends after this many passes in a row in which all moves have failed.
@@ -68,7 +69,7 @@ struct Pass {
     /// The number of extents that should have moved and have not.
     left: u64,
     has_moved: bool,
-    /// Shifts the choice of targets.
+    /// An offset into the list of possible targets, so that a pass after a failed one tries other nodes first.
     turn: u64,
 }
 
@@ -99,7 +100,7 @@ enum Step {
 #[derive(Default)]
 pub(super) struct Moves {
     pass: Option<Pass>,
-    /// The pass of a rebalance that has made way for a repair.
+    /// A rebalance's pass that was suspended to retry a repair. It resumes afterwards, unless the nodes have changed.
     interrupted: Option<Pass>,
     /// Extents whose move has failed in this rebalance. They are tried again, but do not count towards the planned load
     /// of their targets.
@@ -185,7 +186,8 @@ impl Moves {
         // A rebalance can take hours. A node that fails or drains meanwhile must neither wait for it, nor get more chunks.
         let gives_way = || match self.step {
             Step::Idle => self.schedule.is_outdated(&nodes(env)),
-            // A target that turns out to be full must not cost the batch its finished copies.
+            // While a batch is fetched, only a change of a node's state in the catalog aborts it. Aborting because a
+            // target is full would waste the finished copies.
             Step::Fetching(_) => self.schedule.has_outdated_states(&nodes(env)),
             _ => false,
         };
@@ -523,7 +525,8 @@ fn repaired(
     let (unfit, mut to): (Vec<NodeId>, Vec<NodeId>) = members.partition(|node| is_unfit(*node));
     let reachable = holders.iter().filter(|node| env.status(**node) != NodeStatus::Dead).count();
     let is_whole = to.len() == holders.len() && to.len() >= wanted;
-    // After a rebuild, the catalog may name the holders from before a move. Then the other nodes are asked.
+    // After a rebuild, the catalog may name the holders from before a move. So if all holders have left the ring, the
+    // chunk is still moved, and the other nodes are asked for it.
     let has_no_source: bool = reachable == 0 && (only_urgent || !have_left(holders, env));
     if is_whole && !env.could_spread(holders) || has_no_source || only_urgent && reachable > 1 {
         return None;

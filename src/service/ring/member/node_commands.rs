@@ -1,8 +1,8 @@
 //! Commands about the nodes: their states and order, drain, forget and rebalance.
 //!
 //! **Drain.** The node gets no new chunks, and the leader [moves](super::moves) the old ones. The node leaves when the
-//! catalog has none on it, and no push to it is open. Its vote goes last: a node that is switched off with its vote counts as
-//! crashed. Each step can be repeated. A node keeps its vote if other services share the log.
+//! catalog has none on it, and no push to it is open. Finally it is removed from the log's voters, because a voter that
+//! is switched off counts as crashed. Each step can be repeated. A node keeps its vote if other services share the log.
 //!
 //! **`NODE NEXT`** with a node that was started separately joins two rings. The node with the higher address joins the other
 //! one; otherwise two nodes that get each other's address at the same time would swap rings. A component cannot restart its
@@ -173,7 +173,8 @@ impl NodeCommands {
         read_overview(id, env);
     }
 
-    /// Takes the answer of a draining node without chunks. A node that does not answer cannot finish a push.
+    /// Handles the answer to `Request::IsSettled` from a draining node that holds no chunks any more. The node leaves
+    /// unless it reports open pushes. Silence counts as none, because a node that does not answer cannot finish a push.
     pub(super) fn on_answer(
         &mut self,
         id: ClientId,

@@ -1,8 +1,8 @@
 //! Sends files to clients, one extent after the other. The read of an extent is planned before its first byte is sent,
 //! and each block is verified ([`pull`](crate::service::ring::pull)). Data is written as fast as the client reads it.
 //!
-//! A download that has begun ends with the content that it has begun with: the holders [ask](super::collector) before they
-//! delete a chunk.
+//! A download that has begun keeps sending the same content, even if the file is replaced or deleted. That works
+//! because the holders [ask](super::collector) before they delete a chunk.
 
 use super::chunk_client::ReadKind;
 use super::env::{Env, unavailable};
@@ -57,7 +57,7 @@ struct Download {
     yields_since: Option<Time>,
     /// Whether only this node is asked for the parts that it holds. Ends with the first failure.
     trusts_own_copies: bool,
-    /// Takes the bytes in place of the client.
+    /// Set when the read completes a multipart upload. The bytes are then hashed instead of being sent to the client.
     assembly: Option<Box<Assembly>>,
 }
 
@@ -186,7 +186,8 @@ impl Pulls {
     /// network again, so each read first gets some time to send its blocks.
     pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let (now, mut ended, mut overdue) = (env.now(), Vec::new(), Vec::new());
-        // A read that leaves the queue must not change the turn of those behind it.
+        // Compute all time slices first, so that a read that leaves the queue in the loop below does not change those
+        // of the reads behind it.
         let turns = Vec::from_iter(
             self.all.keys().map(|id| (env.shared.memory.is_contended(*id), env.shared.memory.time_slice(*id))),
         );
@@ -228,7 +229,8 @@ fn as_file(extent: Extent) -> File {
 impl Download {
     fn new(name: FileName, format: ReadFormat, assembly: Option<Box<Assembly>>) -> Self {
         Download {
-            // The older verbs ask all holders, and so notice missing copies.
+            // Only the JSON requests rely on the local copy. The plain verbs, such as `FILE GET`, ask all holders, and
+            // so notice missing copies.
             trusts_own_copies: matches!(format, ReadFormat::Described(..) | ReadFormat::Extent(..) | ReadFormat::Parts),
             name,
             format,
@@ -252,7 +254,8 @@ impl Download {
         all.skip_while(move |(start, extent)| start + extent.layout.size() <= next).take_while(move |it| it.0 < end)
     }
 
-    /// Returns the length of the largest block that a short range needs. A long one counts with its length.
+    /// Returns the memory that the read reserves: the length of the range or of the largest block that it touches,
+    /// whichever is greater, but at most `BLOCK_BYTES`.
     fn block_bytes(&self) -> u64 {
         let (next, end) = self.range;
         if end - next >= BLOCK_BYTES {
@@ -271,7 +274,8 @@ impl Download {
         }
     }
 
-    /// Takes the current holders of an extent. Returns whether they are others.
+    /// Replaces the download's copy of an extent with `moved`, which has the current holders. Returns whether it
+    /// differed.
     fn follow(&mut self, moved: &Extent) -> bool {
         let mut extents = self.file.iter_mut().flat_map(|file| &mut file.extents);
         extents.find(|it| it.push == moved.push && **it != *moved).map(|it| it.clone_from(moved)).is_some()

@@ -44,16 +44,17 @@ const SMALL_BYTES: u64 = 256 << 10;
 /// A push makes way for waiting transfers after this many bytes, at the latest.
 const TURN_BYTES: u64 = 8 << 20;
 
-/// A push stops waiting for a second holder when only this much of its time is left.
+/// A push stops waiting for a second holder this long before its deadline, which leaves time to store the file.
 const TIME_TO_STORE: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// Waits for the version of the file, so that a conflict is reported before the body. A part waits for its upload.
+    /// Waits for the catalog to return the file's version, so that a conflict is reported before the body. For a part
+    /// of a multipart upload, waits for the check that the upload exists.
     Looking,
     /// Receives the body of a small file, or the start of a stream's next extent.
     Gathering,
-    /// Waits for this node's registration, until this time.
+    /// Waits for this node's registration and for enough holders, at most until this time.
     Placing(Time),
     /// Waits for the holders to reserve the space.
     Reserving,
@@ -72,7 +73,7 @@ struct Push {
     expected: Option<ExpectedVersion>,
     target: PushTarget,
     stage: Stage,
-    /// The length of the current extent. That of a large extent of a stream is only a limit.
+    /// The length of the current extent. For a large extent of a stream, it is only an upper limit.
     size: u64,
     /// The bytes of a small extent.
     body: Vec<u8>,
@@ -236,7 +237,8 @@ impl Pushes {
                     puts.answered(node, end);
                     return Ok(());
                 }
-                // The rest of a stream may be much shorter than its limit.
+                // The holder cannot reserve the extent's upper limit, but the rest of the stream may be much shorter.
+                // Retry with a smaller extent.
                 Some(Err(StoreError::TooLarge)) if push.stream.is_some() && push.size / 4 > SMALL_BYTES => {
                     push.size /= 4;
                     push.place_again(registry, env.now());
@@ -429,7 +431,8 @@ impl Push {
         })
     }
 
-    /// Takes the bytes that the client has sent. Returns whether the stage has all its bytes, and their puts are answered.
+    /// Takes the bytes that the client has sent. Returns true once the current stage has all its bytes, and their puts
+    /// are answered.
     fn receive(&mut self, id: ClientId, env: &mut Env<'_, '_, impl Host>) -> Result<bool, RequestError> {
         loop {
             let under_way = self.puts.as_ref().map_or(0, Puts::under_way);
@@ -491,7 +494,8 @@ impl Push {
         let is_small = self.size <= SMALL_BYTES;
         let length = match (&self.stream, &self.target) {
             (Some(_), _) if !is_small => Length::AtMost,
-            // Gateways choose this node by the name. So these files spread evenly, and their reads find a copy at once.
+            // Keep a small S3 object in one part on this node. Gateways choose the entry node by the file's name, so
+            // these files spread evenly, and their reads arrive at a node that has a copy.
             (_, PushTarget::InFolder(_)) if self.size <= BLOCK_BYTES => Length::Whole,
             _ => Length::Exactly,
         };
@@ -631,7 +635,7 @@ impl Stream {
         self.all.finalize().into()
     }
 
-    /// Returns the longest next extent, if the first ones have `first_bytes`.
+    /// Returns the maximum length of the next extent. `first_bytes` is that maximum before the first doubling.
     fn extent_bytes(&self, first_bytes: u64) -> u64 {
         first_bytes << (self.extents.len() / DOUBLES_AFTER).min(DOUBLINGS_MAX)
     }

@@ -38,7 +38,8 @@ pub(super) struct Puts {
     extent: Extent,
     since: u64,
     sums: FileHasher,
-    /// The number of unanswered puts, by the end of their bytes. All puts without bytes count under 0.
+    /// The number of unanswered puts, by the offset in the extent at which their bytes end. Reservations and seals
+    /// count under 0, even a seal that carries the body of a small extent.
     open: BTreeMap<u64, usize>,
     /// All bytes before this offset are written on all holders.
     written: u64,
@@ -49,7 +50,8 @@ pub(super) struct Puts {
 }
 
 impl Puts {
-    /// Chooses the holders of the push with this `number` from `ring`, which is not empty. `since` justifies the chunks.
+    /// Chooses the holders of the push with this `number` from `ring`, which is not empty. `since` is the log index of
+    /// this node's `Register`, which keeps the holders from deleting the chunks too early.
     pub(super) fn new(
         client: ClientId,
         (number, since): (u64, u64),
@@ -227,7 +229,8 @@ fn candidates(avoided: &BTreeSet<NodeId>, env: &Env<'_, '_, impl Host>) -> Vec<N
     ring
 }
 
-/// Returns whether a push lacks a node that may be there in a moment.
+/// Returns whether a push has too few holders now, but should wait: a silent node may return, or an initial voter may
+/// still enter the ring.
 pub(super) fn may_get_more_holders(avoided: &BTreeSet<NodeId>, env: &Env<'_, '_, impl Host>) -> bool {
     let is_silent = |node| matches!(env.status(node), NodeStatus::Suspect | NodeStatus::Dead);
     let may_return = env.shared.topology.present().any(|it| is_silent(it.node) && !avoided.contains(&it.node));

@@ -29,7 +29,7 @@ const BATCH: usize = 256;
 /// Maximum number of pushes that wait. A scan finds the others.
 const DIRTY_MAX: usize = 50_000;
 
-/// Pause between two questions for changes, so that many pushes share one batch.
+/// Pause between two queries for the catalog's changes, so that many pushes share one batch.
 const WATCH_PAUSE: Duration = Duration::from_millis(20);
 
 /// The first and the longest delay before a push is looked at again.
@@ -68,7 +68,7 @@ struct Retry {
     asks_all: bool,
     /// The parts whose last fetch has ended with [`End::Lost`].
     lost: BTreeSet<u16>,
-    /// Whether the last comparison has missed no other part.
+    /// Whether all parts that the last comparison found missing are in `lost`.
     lacks_only_lost: bool,
     /// Why the last fetch has failed, if another attempt will fail too: see [`End::Refused`].
     obstacle: Option<StoreError>,
@@ -92,7 +92,7 @@ pub(super) struct Reconciler {
     retries: BTreeMap<PushId, Retry>,
     scan: Option<Scan>,
     next_scan: Option<Time>,
-    /// When all failed repairs were last reset; `None` if a node has started since.
+    /// When `retry_all` last ran; `None` if another node has started since, because it may have the missing chunks.
     retried_all_at: Option<Time>,
     /// On the leader: pushes with too few holders or zones, each with whether it lacks a holder.
     under_replicated: BTreeMap<PushId, bool>,
@@ -391,7 +391,7 @@ impl Reconciler {
                     continue;
                 }
                 (Verdict::Garbage, _) => None,
-                // The fetch of an incomplete chunk ends by itself.
+                // Leave an incomplete surplus chunk alone: its fetch is still running, and will finish or discard it.
                 (Verdict::Surplus(holders), Some(StoredPush { extent, .. }))
                     if held.is_whole || held.is_unreadable || held.record.is_none() =>
                 {
@@ -422,7 +422,8 @@ impl Reconciler {
         deletes
     }
 
-    /// Fetches the missing chunks of a push, and gives restored chunks the current log. Returns whether there are any.
+    /// Fetches the missing chunks of a push. A chunk that `NODE REBUILD` has restored is fetched too, which only
+    /// verifies it and records it under the current log. Returns whether any chunk needs a fetch.
     fn repair(
         &mut self,
         push: PushId,
@@ -441,7 +442,8 @@ impl Reconciler {
             }
             let found = here.iter().find(|(held, _)| held.id == PartId { push, part } && held.is_whole);
             let is_holder = chunk.holders.contains(&env.me()) && topology.state(env.me()) != NodeState::Left;
-            // A surplus file without a record may be the last copy. Only a verified chunk is served.
+            // A chunk file without a record may be the last copy, even if this node is no holder. It is served only
+            // after it is verified and recorded, which the fetch does.
             let is_unrecorded = here.iter().any(|(held, _)| held.id == PartId { push, part } && held.record.is_none());
             if found.map_or(is_holder || is_unrecorded, |(_, verdict)| *verdict == Verdict::OtherLog) {
                 // After a failure, any node may have a copy: a former holder keeps it until the holders confirm theirs.

@@ -38,9 +38,9 @@ pub enum Asked {
 /// The machine, and its request, that waits for the catalog or for a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Requester {
-    /// The number of the push, and the end of the bytes that the request brings.
+    /// The number of the push, and the offset in the extent at which the put's bytes end (see `Puts::open`).
     Push(ClientId, u64, u64),
-    /// The `Register` from this number on.
+    /// The `Register` command that opens this node's pushes from this number on.
     Registration(u64),
     Settlement,
     Pull(ClientId, Option<Asked>),
@@ -56,9 +56,9 @@ pub enum Requester {
     /// The number of the fetch; `None` for a request to the local store.
     Fetch(u64, Option<Asked>),
     Collector(PartId),
-    /// The number of the collector's question for running downloads.
+    /// The round in which the collector asks the nodes which pushes their downloads need.
     Readers(u64),
-    /// The number of the leader's batch, and the position of a part in it.
+    /// The number of the leader's step (`Moves::round`), and the position of a part in the current batch.
     Move(u64, usize),
     MembershipSync,
     Clock,
@@ -86,7 +86,7 @@ impl Requester {
 /// The answer of a node with its bytes; `None` if the node has not answered.
 pub(super) type NodeAnswer = Option<Result<(Response, Bytes), StoreError>>;
 
-/// Why a command has no outcome.
+/// Why a proposed command was refused, or has no known outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
     Refused(Refusal),
@@ -149,7 +149,7 @@ pub enum Signal {
     /// The cluster's agreed time, and when it was asked for.
     Date(Time, Option<u64>),
     LogStatus(Result<ReplicaStatus, CallError>),
-    /// The log has answered the last step of a drain or forget.
+    /// The log has answered the last step of a drain or forget, which removes or checks the node's vote.
     Vote(ClientId, RingReply),
     Label(ClientId, Result<Option<(PushId, Option<Label>)>, CallError>),
     /// The store has answered the reconciler.
@@ -163,11 +163,11 @@ pub enum Signal {
     /// Whether the log knows that no other node has a ring.
     RunsAlone(bool),
     Level(Result<LevelStatus, CallError>),
-    /// A page of the first ring's keys; an empty one after a deletion.
+    /// A page of the old format's keys in the replicated map; an empty one after a deletion.
     Keys(Option<KeyPage>),
     /// Whether the map has stored a new ring's number of copies.
     CopiesDecided(bool),
-    /// The entry of the map that holds this decision; `None` if the map has not answered.
+    /// The entry of the replicated map with the ring's default number of copies; `None` if the map has not answered.
     DefaultCopies(Option<Vec<Option<KeyValue>>>),
 }
 

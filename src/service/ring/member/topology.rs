@@ -55,7 +55,8 @@ impl Topology {
         self.get(node).map_or(NodeState::Left, |it| it.state)
     }
 
-    /// Returns false also for a node that is newer than this overview.
+    /// Returns whether the node has left the ring. Unlike `state`, this does not count a node as left merely because
+    /// the overview is too old to list it.
     pub(super) fn has_left(&self, node: NodeId) -> bool {
         self.get(node).is_some_and(|it| it.state == NodeState::Left)
     }
@@ -65,7 +66,7 @@ impl Topology {
         self.overview.chunks.get(&node).map_or(0, |held| held.count)
     }
 
-    /// The nodes that neither leave nor have left, in the order of the ring.
+    /// The nodes that are neither draining nor have left, in the order of the ring.
     pub(super) fn present(&self) -> impl Iterator<Item = &RingNode> + Clone {
         self.overview.nodes.iter().filter(|it| matches!(it.state, NodeState::Member | NodeState::Away))
     }
@@ -100,7 +101,7 @@ impl Topology {
         }
     }
 
-    /// Returns the node with this address or port that leaves or has left.
+    /// Returns the node with this address or port that is draining or has left.
     pub(super) fn left(&self, text: &str) -> Option<NodeId> {
         named(text, self.former()).filter(|_| self.present().all(|member| port_of(&member.address) != text))
     }

@@ -81,7 +81,8 @@ impl RequestError {
         effect(&self.text)
     }
 
-    /// Returns whether the node could not read a `FILE JSON`, as if it is too old for that request. It reads the next line.
+    /// Returns whether the node could not parse a `FILE JSON` request, as happens if it is too old for that request.
+    /// The connection stays usable.
     pub(crate) fn is_unknown_json(&self) -> bool {
         Cause::InvalidJson.is_in(&self.text)
     }

@@ -1,4 +1,5 @@
-//! The requests about labels, folders, uploads and sessions. Their arguments are JSON, because most have several texts.
+//! The requests about labels, folders, uploads and sessions. Their arguments are JSON, because most have several
+//! strings, which spaces could not separate.
 //!
 //! ```text
 //!   FILE JSON {"describe":"a b.txt"}      ->   OK {"version":14,"size":5,..,"labels":{..}}
@@ -7,8 +8,8 @@
 //!   hello{"tag":null,"attributes":{"content-type":"text/plain"}}
 //! ```
 //!
-//! A reply is one line of JSON for each row, and then a line that begins with `OK` or `ERR`. An empty line only shows that
-//! the node still works.
+//! A reply is one line of JSON for each row, and then a line that begins with `OK` or `ERR`. An empty line is a
+//! keepalive: the node is still working on the request.
 //!
 //! The labels of a push follow its body, so they can hold a hash of the body. Nothing is stored before that line, so a
 //! client can still give up after its last byte.

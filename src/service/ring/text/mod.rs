@@ -75,8 +75,9 @@
 //! | `AUTH` with a wrong token | the connection is closed |
 //! | every other line | the next line is read |
 //!
-//! A stream has no verb of its own. A node of an earlier release would read the frames after an unknown verb as
-//! requests, whereas it closes the connection after an invalid size.
+//! A stream deliberately has no verb of its own, but uses `stream` as the size of `FILE PUSH`. A node of an earlier
+//! release would read the frames after an unknown verb as requests, whereas it closes the connection after an invalid
+//! size.
 //!
 //! # Files
 //!
