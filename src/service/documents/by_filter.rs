@@ -43,7 +43,8 @@ const BATCH_SEARCH_BYTES: u64 = 64 << 20;
 const ID_BYTES_MAX: u64 = 3 << 20;
 /// Estimated work of planning and checking one filter.
 const CHECKS_BYTES: u64 = 64 << 10;
-/// Maximum number of documents that an entry lists for [`Selector::First`].
+/// Maximum number of matches that an entry lists for [`Selector::First`]. The further ones are spares, in case the
+/// first has changed by the time the entry is applied.
 const SPARES_MAX: usize = 128;
 
 /// The ids that a search has found, and [`Matched::stopped_after`].
@@ -94,7 +95,7 @@ pub(super) fn select(
             let suspects = collection.map(|state| SuspectPaths::of_selector(state, selector)).unwrap_or_default();
             collection.map_or(Ok(()), |state| suspects.check_all(state, work))?;
             let (ids, stopped_after) = match (collection, selector) {
-                // Without the collection, the replicas refuse the write when they apply it.
+                // The collection does not exist. The replicas refuse the write if that is still so when they apply it.
                 (None, _) => (Vec::new(), None),
                 (Some(state), Selector::All(filter)) => select_all(state, filter, work)?,
                 (Some(state), Selector::First(filter, sort))
@@ -165,7 +166,8 @@ fn select_first(collection: &Collection, filter: &Filter, sort: &Sort, work: &mu
     Ok((ids, stopped_after))
 }
 
-/// Replaces the advice for a long scan, because a write cannot raise the bound.
+/// Replaces the advice in a `StoreError::Scan` with `fix`. The usual advice is to raise `max_examined`, which a write
+/// cannot do.
 fn with_fix(why: StoreError, fix: &str) -> StoreError {
     match why {
         StoreError::Scan { collection, max, .. } => StoreError::Scan { collection, max, fix: fix.into() },
@@ -191,7 +193,8 @@ fn select_batch(collection: &Collection, filter: &Filter, after: &str, limit: u6
     Ok((ids, last.filter(|_| is_full).map(|id| id.to_string())))
 }
 
-/// Visits the candidates after an id, in the order of their ids. A patch cannot move a document in this order.
+/// Visits the candidates after the id `after`, in the order of their ids. A patch cannot change an id, so no document
+/// can move into a later batch and be changed twice.
 fn visit_by_id<'a>(
     collection: &'a Collection,
     filter: &Filter,
@@ -210,7 +213,7 @@ fn visit_by_id<'a>(
         candidates.push(candidate);
         Ok(candidates.len() as u64 <= EXAMINED_DEFAULT)
     })?;
-    // With so many candidates, a scan soon fills a batch.
+    // There are too many candidates to sort. Scan the collection by id instead: with so many, it soon fills a batch.
     if candidates.len() as u64 > EXAMINED_DEFAULT {
         return ChosenPlan::by_id(collection, filter, by_id).visit(Some(&start), work, visit);
     }

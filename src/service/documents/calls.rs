@@ -125,7 +125,8 @@ pub(super) fn committed(
     receipt_of(term, index, synced, &reply)
 }
 
-/// Returns the outcome that the log has stored for an idempotency key: term, index and reply.
+/// Decodes the outcome that the log has stored for an idempotency key. The bytes are the term, the index and the
+/// command's reply; they are empty if the log does not know the key.
 pub(super) fn remembered(answer: StoreRead) -> Result<Option<WriteReceipt<CommandResult>>, DocumentError> {
     let log::QueryReply { reply, .. } = answer?;
     let Some((term, rest)) = reply.split_first_chunk() else { return Ok(None) };

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 /// Memory overhead of a change, in bytes.
 const CHANGE_BYTES: usize = 96;
-/// Longer documents have a limit of their own. Otherwise, one document could push all changes out of the queue.
+/// A document above this size, in bytes, counts against `LARGE_BYTES_MAX` instead of the history's usual size limit.
+/// Otherwise, one document could push all changes out of the queue.
 pub(super) const LARGE_DOCUMENT: usize = 512 << 10;
 /// Maximum total size of the changes with large documents, in bytes.
 const LARGE_BYTES_MAX: usize = 4 * DOCUMENT_BYTES_MAX + (1 << 20);
@@ -75,8 +76,9 @@ pub(super) struct ChangeLog {
     last_deletion: (u64, u64),
     /// All changes after this index are stored.
     pub(super) from: u64,
-    /// If changes were last dropped by [`ChangeLog::forget_documents`]: `from` before that, and the last dropped index of
-    /// each collection. With it, the watches of other collections can go on. It is not in snapshots.
+    /// Set while the latest drop of changes is one by [`ChangeLog::forget_documents`]. Holds the value of `from` before
+    /// that drop, and the last dropped index of each collection. A watch that has missed no change of its own
+    /// collection can then continue, even from before `from`. Not stored in snapshots.
     forgotten: Option<(u64, BTreeMap<Arc<str>, u64>)>,
 }
 
@@ -103,7 +105,8 @@ impl ChangeLog {
         }
     }
 
-    /// Returns the index of the last deletion, if an earlier change still holds a document.
+    /// Returns the log index of the last deletion, if the history still has a copy of a document from before it. That
+    /// may be the deleted document, which then still takes space in snapshots.
     pub(super) fn deletion_after_documents(&self) -> Option<u64> {
         let (put, deletion) = self.last_deletion;
         (put > self.from).then_some(deletion)

@@ -125,8 +125,8 @@ impl Collection {
         }
     }
 
-    /// Validates a change of one document, whose present version is `found`; `None` deletes the document. An undo sets
-    /// `skips_unique`, so that unique indexes are not checked, and so does a mutant.
+    /// Validates a change of one document. `found` is its current version, and `document` its new version, or `None` to
+    /// delete it. With `skips_unique`, unique indexes are not checked; an undo and the mutant `UniqueBlind` set it.
     pub(super) fn prepare(
         &self,
         id: &str,
@@ -233,7 +233,8 @@ impl Collection {
         self.put(&id, stored);
     }
 
-    /// Builds the entries of the indexes from a snapshot, and reports what today's rules would have refused.
+    /// Rebuilds the index entries after a snapshot was read. An index from an earlier release may break the current
+    /// rules, for example with duplicates in a unique index; that is logged as a warning.
     pub(super) fn fill_indexes(&mut self) {
         for index in &mut self.indexes {
             let filled = index.fill(self.documents.iter().map(|(key, stored)| (key.id(), &stored.document)));
@@ -269,8 +270,9 @@ impl Collection {
         due.take(most).map(|((_, id), ())| id.clone()).collect()
     }
 
-    /// Adds the next documents to the first index that is being built: at most `step`
-    /// documents, and about [`BUILD_BYTES`]. The store has `room` free bytes. Returns whether they were too few.
+    /// Adds the next documents to the first index that is being built: at most `step` documents, and about
+    /// [`BUILD_BYTES`]. `room` is what remains of the store's memory budget. Returns whether the build has failed for
+    /// lack of room.
     pub(super) fn build(&mut self, at: u64, step: usize, room: u64) -> bool {
         let Collection { indexes, documents, bytes, changed, .. } = self;
         for index in indexes {
@@ -431,7 +433,7 @@ impl OddNames {
         self.0.len() == 0
     }
 
-    /// Returns false if no document has this odd name at any depth.
+    /// Returns whether a document may have this odd name, at any depth. A hash collision can give a false positive.
     pub(super) fn may_have(&self, name: &str) -> bool {
         let quoted = Value::from(name).to_string();
         self.count(crc32c::crc32c(&quoted.as_bytes()[1..quoted.len() - 1])) > 0

@@ -31,12 +31,12 @@ pub enum StoreCommand {
     CreateIndex(String, IndexSpec),
     /// Drops an index. Also succeeds if the index does not exist.
     DropIndex(String, String),
-    /// Deletes expired documents and continues to build indexes.
+    /// Advances the store's clock, deletes expired documents and continues to build indexes. The leader proposes it.
     Pass {
         /// The time that the store's clock showed, in milliseconds.
         clock: u64,
-        /// How much time has passed since then, in milliseconds. It counts only if the
-        /// clock still shows `clock`.
+        /// How much time has passed since then, in milliseconds. The clock advances only if it still shows `clock`, so
+        /// that two leaders never count the same time.
         passed: u64,
     },
 }
@@ -185,7 +185,8 @@ impl FindAndUpdate {
 /// Changes or deletes any number of matching documents, in batches and in the order of their ids.
 ///
 /// **Guarantee.** Each batch is atomic, and has at most 10,000 documents or about 4 MiB. Other writes may run between
-/// two batches. No document is changed twice. Up to the limit, a document that matches all the time is changed once.
+/// two batches. No document is changed twice. A document that matches during the whole write is changed exactly once,
+/// unless the limit is reached first.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct WriteMany {
     pub(super) filter: Filter,
@@ -225,7 +226,8 @@ impl WriteMany {
     }
 }
 
-/// Returns the idempotency key of the next batch. A write that is repeated from its start then repeats all its keys.
+/// Derives the idempotency key of the next batch from that of the previous batch. So a `WriteMany` that is retried from
+/// its start uses the same keys again, and no batch is applied twice.
 pub(crate) fn next_batch_key(key: u128) -> u128 {
     // Adding 1 would collide with callers that number their keys.
     key.wrapping_add(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)
@@ -320,8 +322,9 @@ pub enum CommandOutcome {
         /// The reason for the rejection.
         why: StoreError,
     },
-    /// The command took effect and returned the documents with these ids. The log had no room to remember the documents
-    /// for a repeated request. Without ids, it had no room for the results of a batch.
+    /// The short outcome that the log stores under an idempotency key if it has no room for the full one. The command
+    /// took effect and returned the documents with these ids, but a retry cannot get them again. An empty list means
+    /// that the results of a batch were not kept.
     DocumentsForgotten(Vec<String>),
 }
 
@@ -502,7 +505,8 @@ fn may_be_letter(character: char) -> bool {
     !is_in(REFUSED, character)
 }
 
-/// `edges` are the code points at which ranges begin and end, in turn. An end is not in its range.
+/// Returns whether `character` is in a set of half-open ranges. `edges` lists the start and the end of each range, as
+/// code points in ascending order.
 fn is_in(edges: &[u32], character: char) -> bool {
     edges.partition_point(|edge| *edge <= u32::from(character)) % 2 == 1
 }

@@ -49,7 +49,8 @@ pub(crate) fn compact(text: &[u8], bytes_max: usize) -> Result<Vec<u8>, JsonFaul
     written(text, bytes_max).map(|out| out.text)
 }
 
-/// Like [`compact`], but refuses two values for one name. A lost condition would even change other documents.
+/// Like [`compact`], but refuses an object with two different values for one name, because one value would be lost. In
+/// a filter, that would drop a condition, and a write would change documents that it should not.
 pub(crate) fn compact_request(text: &[u8], bytes_max: usize) -> Result<Vec<u8>, JsonFault> {
     written(text, bytes_max).and_then(|out| out.repeated.map_or(Ok(out.text), |name| Err(JsonFault::Repeated(name))))
 }
@@ -129,8 +130,8 @@ pub(crate) fn advice(text: &[u8], error: &serde_json::Error) -> &'static str {
     }
 }
 
-/// Parses compact text, except the members `kept`. Their values stay text, as strings. The same holds for the objects
-/// in the member `list`.
+/// Parses compact text, but leaves the members named in `kept` unparsed: each becomes a string that holds its JSON
+/// text. The objects in the array member `list` are treated in the same way.
 #[cfg(feature = "http")]
 pub(crate) fn outline(text: &[u8], kept: &[&str], list: &str) -> serde_json::Value {
     use super::query::text::{elements, is_object, members};
@@ -177,7 +178,8 @@ impl Output {
         }
     }
 
-    /// Each element ends with a comma. The last comma gives way to the bracket.
+    /// Closes an array or an object. Each element was written with a trailing comma, so the bracket replaces the last
+    /// one.
     fn close(&mut self, bracket: u8) {
         self.text.pop_if(|byte| *byte == b',');
         self.text.push(bracket);

@@ -37,7 +37,8 @@ const ENTRY_BYTES_MAX: usize = (1 << 20) - 128;
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of the component's own requests to the log. They are retried afterwards.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The states that exports hold are freed after this time without a request for a page.
+/// An export keeps its state of the collection in memory (`StoreQuery::FindHeld`). If no export on this node requests a
+/// page for this long, they count as abandoned, and all held states are freed.
 const HOLD_TIME: Duration = Duration::from_secs(3600);
 
 impl Call for RunCommand {
@@ -70,7 +71,7 @@ impl Answers<CountRefusedUploads> for DocumentStore {
     }
 }
 
-/// What the log checks before it applies a command.
+/// The idempotency key and the fencing token of a command. The log checks both before it applies the command.
 #[derive(Clone, Default)]
 pub struct EntryChecks {
     key: Option<RequestKey>,
@@ -81,11 +82,11 @@ pub struct EntryChecks {
 pub enum LogAnswer {
     /// A command is done or failed.
     Done(Reply<RunCommand>, Result<log::ProposalReply, CallError>),
-    /// The documents for the filters of a command, which is then proposed.
+    /// The ids of the documents that match a command's filters. The command is proposed next, with these ids.
     Matched { prepared: Box<PreparedCommand>, checks: EntryChecks, reply: Reply<RunCommand>, found: StoreRead },
     /// The outcome of a part of the oldest upload, and when the part was proposed.
     Part(Time, Result<log::ProposalReply, CallError>),
-    /// The outcome of the oldest upload's write.
+    /// The outcome of the oldest upload's last entry, which assembles the parts and applies the write.
     Assembled(Result<log::ProposalReply, CallError>),
     /// The log has created a unique index. The caller gets an answer after the index is built.
     IndexCreated {
@@ -100,7 +101,7 @@ pub enum LogAnswer {
     Outcome(Reply<ReadCommandOutcome>, StoreRead),
     /// The answer to a query, with the requested consistency.
     Read(Reply<RunQuery>, Consistency, StoreRead),
-    /// This replica's own answer to a watch.
+    /// The local replica's answer to a watch, from a stale read.
     Watched(Reply<RunQuery>, WatchQuery, Consistency, StoreRead),
     /// The collections of this replica; used to find configured collections that are missing.
     Existing(StoreRead),
@@ -126,7 +127,8 @@ pub struct DocumentStore {
     is_leader: bool,
     /// Whether a maintenance query or its [`StoreCommand::Pass`] is in flight.
     is_maintaining: bool,
-    /// While the disks are full: when the history may be shortened next.
+    /// The earliest time at which the leader may next drop deleted documents from the change history. `None` unless the
+    /// disks are full.
     next_history_trim: Option<Time>,
     /// When the states of abandoned exports are freed.
     holds_end: Option<Time>,
@@ -372,7 +374,8 @@ impl DocumentStore {
         }
     }
 
-    /// Repeats the last step if it failed, and answers the calls whose deadline has passed.
+    /// Retries the creation of the configured collections if its last step failed. Fails the calls that have waited for
+    /// these collections beyond their deadline.
     fn retry_configured(&mut self, cx: Cx<'_, '_>) {
         if self.configured.take_retry() {
             self.create_configured(cx);
@@ -407,7 +410,8 @@ impl DocumentStore {
             cx.call_and_forget(forget_through(deletion), cx.now() + MAINTENANCE_TIMEOUT);
         }
         let measured = self.stopwatch.measure(needed.clock_ms, cx.now());
-        // Two answers may arrive a little less than one interval apart, so half an interval counts as due.
+        // Two maintenance queries may be answered slightly less than one interval apart. Requiring a whole interval
+        // would then skip a `Pass`, so half an interval is enough.
         let is_due = u128::from(measured.passed) >= MAINTENANCE_INTERVAL.as_millis() / 2;
         if !self.is_leader || !(needed.building || needed.expiring && is_due) {
             self.is_maintaining = false;
@@ -424,7 +428,8 @@ fn visit(query: StoreQuery, level: Consistency) -> log::Visit {
     log::Visit::query(CHANNEL, level, move |store: &DocumentState, applied| store.answer(applied, query.clone()))
 }
 
-/// Returns the call that drops the documents up to the index of a `deletion` from the history of changes.
+/// Returns the proposal that drops the change history's copies of documents, up to and including the log index
+/// `deletion`.
 pub(crate) fn forget_through(deletion: u64) -> log::Propose {
     log::Propose { channel: CHANNEL, command: StoreEntry::ForgetDocuments { before: deletion + 1 }.encode(), key: None }
 }

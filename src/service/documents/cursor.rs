@@ -5,7 +5,9 @@
 //! pinned the state when it served the first page. The number of pins is limited, and a pin expires after a
 //! configured number of written bytes.
 //!
-//! An export *holds* its state instead: writes do not end a hold. Few holds exist, and each ends with its last page.
+//! An export *holds* its state instead. A hold does not expire like a pin, and normally ends with its last page. The
+//! least recently used hold is dropped if there are too many, or if several holds together keep more replaced data than
+//! the store's memory budget. The component frees abandoned holds.
 
 use super::collection::Collection;
 use super::encoding::encoded;
@@ -107,7 +109,7 @@ impl HoldEnd {
 /// The states that are kept for cursors.
 #[derive(Default)]
 pub(super) struct PinnedStates {
-    /// In both lists, the one that was used longest ago comes first.
+    /// In `pins` and in `holds`, the least recently used state comes first.
     pins: VecDeque<PinnedState>,
     holds: VecDeque<(PinnedState, HoldEnd)>,
 }
@@ -152,7 +154,8 @@ impl PinnedStates {
     pub(super) fn age(&mut self, written: u64, limits: &StoreLimits) {
         self.pins.retain(|pin| written.saturating_sub(pin.written) <= limits.pin_bytes_max);
         self.holds.retain(|(_, end)| !end.is_reached());
-        // A hold keeps at most the documents that were replaced since. Together, they stay within a second budget.
+        // A hold costs at most the memory of the documents that were replaced since it began. All holds together may
+        // use as much again as the store's budget; beyond that, all but the most recently used one can be dropped.
         let kept = |(hold, _): &(PinnedState, HoldEnd)| hold.state.bytes.min(written.saturating_sub(hold.written));
         while self.holds.len() > 1 && self.holds.iter().map(kept).sum::<u64>() > limits.bytes_max {
             self.holds.pop_front();

@@ -56,7 +56,7 @@ impl Document {
         if depth(text) > DEPTH_MAX {
             return Err(nested_too_deeply());
         }
-        // The fields are sorted, and operators come before the id.
+        // The fields are sorted by name, and `$` sorts before `_id`, so the loop can stop at the id.
         for (name, value) in members(text).take_while(|(name, _)| **name <= *ID) {
             if name == ID {
                 check_id(value)?;
@@ -75,7 +75,7 @@ impl Document {
         })
     }
 
-    /// Checks only the length of compact text.
+    /// Wraps compact text as a document. Checks only its length.
     pub(super) fn from_text(text: impl AsRef<[u8]>) -> Result<Self, StoreError> {
         let text = text.as_ref();
         if text.len() > DOCUMENT_BYTES_MAX {
@@ -111,7 +111,7 @@ impl Document {
     }
 
     pub(super) fn borrowed_id(&self) -> Option<Cow<'_, str>> {
-        // Few fields sort before the id, and few ids have escapes.
+        // Fast path: the id is usually the first field, and seldom has escapes.
         if let Some(rest) = self.0.strip_prefix(br#"{"_id":""#)
             && let (id, [b'"', b',' | b'}', ..]) = rest.split_at(plain_end(rest, 0))
             && id.iter().all(|byte| *byte >= b' ')
@@ -205,7 +205,9 @@ impl Document {
         let written_back = |text: &[u8]| compact_text(&json::read::<T>(text).ok()?).ok();
         let (stored, mut missing) = (self.as_bytes(), BTreeMap::new());
         find_missing(stored, &written_back(stored)?, "", &mut missing);
-        // A known field is missing too if it has an alias, or `skip_serializing_if`. Such a field notices another value.
+        // A field that `T` knows can also be missing from the written text, if it has an alias or
+        // `skip_serializing_if`. To tell it from an ignored field, replace its value with the marker: `T` then rejects
+        // the marker or writes it back.
         let is_ignored = |value: &[u8]| {
             let start = value.as_ptr().addr() - stored.as_ptr().addr();
             let marked = [&stored[..start], MARKER.as_bytes(), &stored[start + value.len()..]].concat();

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub const BATCH_BYTES_MAX: usize = (1 << 20) - 128;
 /// Maximum encoded size of one write, in bytes.
 const ONE_WRITE_BYTES_MAX: usize = DOCUMENT_BYTES_MAX + (64 << 10);
-/// The first byte of each entry. Entries of the first format start with a smaller byte.
+/// The first byte of each entry. Entries of the first release (see `old_data`) start with a smaller byte.
 pub(super) const FORMAT: u8 = 0x42;
 
 /// The content of a log entry.
@@ -60,7 +60,7 @@ pub(super) struct UploadId {
     pub(super) random: u64,
 }
 
-/// A command, with all values that the replicas cannot compute in the same way.
+/// A command, with the values that the proposing node fixes for all replicas: filter matches, new ids and the time.
 #[derive(Serialize, Deserialize, Clone, Debug)]
 pub struct PreparedCommand {
     pub(super) command: StoreCommand,
@@ -79,14 +79,15 @@ impl StoreEntry {
 
     /// Returns whether the bytes start like an entry.
     ///
-    /// Decoding each proposal would copy its documents and parse its filters once more. That is not needed: only
-    /// [`StoreEntry::encode`] makes proposals, and each part of a command exists only if its encoded form is valid.
+    /// The log uses this cheap test for proposals, because decoding each one would copy its documents and parse its
+    /// filters once more. The test is enough: only [`StoreEntry::encode`] makes proposals, and the types in a command
+    /// can only be constructed with values that decode again.
     pub(super) fn is_marked(bytes: &[u8]) -> bool {
         matches!(bytes, [FORMAT, 0..=8, _, ..])
     }
 
-    /// Returns the entry that applies the uploaded parts of the encoded `entry`. Replicas decode the parts as the kind of
-    /// entry that it names.
+    /// Returns the last entry of an upload, which applies the uploaded parts of the encoded `entry`. Its variant
+    /// corresponds to the variant of `entry`, and so shows which cluster level is needed to decode the parts.
     pub(super) fn assembling(entry: &[u8], upload: UploadId) -> Self {
         let length = entry.len() as u64;
         match entry {
@@ -132,8 +133,9 @@ impl StoreEntry {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let fields = bytes.strip_prefix(&[FORMAT])?;
         let parse = || postcard::from_bytes(fields).ok();
-        // A `Command` with a large pattern is unreadable, and only compiling shows the size. The later forms allow such
-        // patterns, so a replica needs to compile theirs only if it tests a document.
+        // A `Command` with a large pattern counts as undecodable, and only compiling shows a pattern's size, so its
+        // patterns are compiled now. `LargeCondition` (4) and `DollarName` (6) allow large patterns, so theirs are
+        // compiled only when the replica tests a document.
         let entry = if matches!(fields, [4 | 6, ..]) { query::deferred(parse) } else { parse() };
         // A replica of a lower cluster level cannot parse these commands in an older variant. All replicas must decide alike, so
         // they count as unreadable here, too.

@@ -271,7 +271,8 @@ pub enum DocumentError {
         /// The reason for the rejection.
         why: StoreError,
     },
-    /// The request never reached the log.
+    /// The request had no effect, and the store itself has not rejected it. For example, it never reached the log, its
+    /// fencing token had expired, or a read failed.
     #[error("not done: {0}")]
     NotDone(String),
     /// The node has more work than it can queue, so the request had no effect. The text names the queue.
@@ -325,7 +326,7 @@ impl From<CallError> for DocumentError {
         let kind = error.kind();
         match error {
             CallError::Refused(_) if kind == ErrorKind::KeyReused => DocumentError::refused(StoreError::KeyReused),
-            // This copy has changed nothing, but an earlier copy of the same write may have.
+            // This attempt has changed nothing, but an earlier attempt with the same key may have taken effect.
             CallError::Refused(why) if kind == ErrorKind::KeySuperseded => DocumentError::Unknown(why),
             CallError::Refused(why) => DocumentError::NotDone(why),
             CallError::Overloaded(why) => DocumentError::Overloaded(why),

@@ -91,7 +91,8 @@ impl Index {
     /// Adds the entries of all documents that the build has reached. The documents come in the order of their ids.
     ///
     /// # Errors
-    /// Today's rules refuse this index of the first release. The index then has no effect, and shows the reason.
+    /// The index comes from the first release, and the current rules refuse it. It then has no effect, and its state
+    /// shows the reason.
     pub(super) fn fill<'d>(
         &mut self,
         documents: impl Iterator<Item = (&'d Arc<str>, &'d Document)>,
@@ -112,7 +113,8 @@ impl Index {
         filled.inspect_err(|why| *self = Index::unfilled((*self.spec).clone(), BuildProgress::Refused(why.to_string())))
     }
 
-    /// Returns, for each value that is still a duplicate, the first document with each further document.
+    /// Returns the pairs of ids that still share a value in this unique index. For each such value, its first document
+    /// is paired with each further one.
     pub(super) fn duplicates(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
         self.duplicates.iter().flat_map(|values| {
             let mut holders = self.holders(values);
@@ -252,7 +254,8 @@ impl Index {
         self.entries.iter().map(|(key, _)| key.len() as u64 + ENTRY_BYTES).sum()
     }
 
-    /// Returns the state of the build. Duplicates do not count: a program may create its indexes at each start.
+    /// Returns the state of the build. An index of the first release counts as ready even if it holds duplicates.
+    /// Otherwise, a program that creates its indexes at each start would fail.
     pub(super) fn state(&self) -> IndexState {
         match &self.progress {
             BuildProgress::Ready => IndexState::Ready,

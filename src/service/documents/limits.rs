@@ -16,8 +16,8 @@ pub struct StoreLimits {
     /// Maximum number of documents (up to 1 MiB) that a query examines on the log's thread; default: 256.
     /// Longer queries run on the worker pool. Not part of the replicated state.
     pub examined_in_place: u64,
-    /// Maximum number of states pinned for cursors; default: 64. The oldest state is dropped first. Not part of the
-    /// replicated state.
+    /// Maximum number of states pinned for cursors; default: 64. The least recently used state is dropped first. Not
+    /// part of the replicated state.
     pub pins_max: usize,
     /// A pinned state is dropped after this many further bytes are written; default: 64 MiB. This limits the extra
     /// memory that cursors use.

@@ -25,10 +25,11 @@ use memchr::memmem::Finder;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// The most names that a twin joins at once, and the most twins of a path. These bound the work for long paths.
+/// Maximum number of names that a twin joins into one, and (below) of twins per path. Both bound the work for long
+/// paths.
 const JOINED_MAX: usize = 8;
 const TWINS_MAX: usize = 8;
-/// The most paths of one request that cause a search.
+/// Maximum number of suspect paths of one request for which documents are searched.
 const SUSPECTS_MAX: usize = 32;
 
 /// The paths of a request that may be misread, each with a twin.
@@ -150,7 +151,8 @@ pub(super) fn check_command(collections: &Collections, command: &StoreCommand) -
                 let has_paths = write.patch().is_some() || matches!(write, Write::First(_));
                 let Some(collection) = has_paths.then(|| with_odd_names(collection)).flatten() else { return Ok(()) };
                 let mut single = write.filter().map(Filter::full_paths).unwrap_or_default();
-                // The filter was checked in all documents. Here, it only shows which twins the request knows.
+                // The filter was already checked against all documents, before the log. Its paths are included here
+                // only to show which twins the request names, so those that have twins of their own are left out.
                 single.retain(|path| dotted_twins(collection.odd_names(), path).is_empty());
                 single.extend(write.patch().into_iter().flat_map(|patch| patch.full_paths()));
                 let (id, listed) = match write {
@@ -162,7 +164,7 @@ pub(super) fn check_command(collections: &Collections, command: &StoreCommand) -
             })
         }
         StoreCommand::CreateIndex(name, spec) => match (with_odd_names(name), spec.paths()) {
-            // Programs create their indexes again at each start.
+            // An index that already exists is not checked, because programs create their indexes again at each start.
             (Some(collection), Ok(paths)) if collection.indexes.iter().all(|index| *index.spec != *spec) => {
                 check_in(collection, None, &[], &paths).map_err(|why| (0, why))
             }

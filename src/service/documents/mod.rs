@@ -33,7 +33,7 @@
 //! | `query_plan` `search` `cursor` | chooses an access path; runs a query; keeps states for pagination |
 //! | [`query`] | the query language: filters, sorts, projections, patches, and the order of values |
 //! | `compact` `json` | the stored form of JSON; parsing that does not depend on the features of `serde_json` |
-//! | `old_data` | replays the log entries of the release 4a6ecef |
+//! | `old_data` | replays the log entries of the first release (commit 4a6ecef) |
 //!
 //! **Errors** report an effect: *done*, *not done* or *unknown* ([`DocumentError::effect`]). If a write has an
 //! idempotency key, its outcome can be read later ([`ReadCommandOutcome`]). Repeating the write with the same key
@@ -46,7 +46,8 @@
 //! **Limits.** See [`DOCUMENT_BYTES_MAX`], [`STEPS_MAX`], [`BATCH_BYTES_MAX`], [`COLLECTIONS_MAX`],
 //! [`INDEXES_MAX`] and [`EXAMINED_DEFAULT`]. A write that would exceed the memory budget ([`StoreLimits`]) is
 //! rejected and changes nothing. A query may read 1 GiB of documents, and a write may read and change 64 MiB.
-//! Cursors expire by the amount of data written, not by time.
+//! An ordinary cursor expires by the amount of data written, not by time. The state that an export holds
+//! (`StoreQuery::FindHeld`) has limits of its own.
 //!
 //! **Load.** A long query runs on the worker pool, and ends when its caller has gone or its deadline has passed. If too
 //! many wait, further ones get [`DocumentError::Overloaded`].

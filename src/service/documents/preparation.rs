@@ -16,7 +16,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub(super) struct PreparedEntry(Arc<Mutex<Option<(Bytes, StoreEntry)>>>);
 
 impl PreparedEntry {
-    /// Returns the job for the entry that consists of `parts`. The store has all changes after the index `history_from`.
+    /// Returns the job that decodes the entry made of `parts` and compiles its patterns. `history_from` is the log
+    /// index after which the change history is complete.
     pub(super) fn job(&self, parts: Vec<Bytes>, collections: &Collections, history_from: u64) -> Preparation {
         let place = self.0.clone();
         let quiet_since = collections.iter().map(|(name, it)| (name.clone(), it.changed.max(history_from))).collect();
@@ -37,8 +38,10 @@ impl PreparedEntry {
     }
 }
 
-/// Compiles the patterns that the replica may have to match. Later writes wait for that, so it leaves out each filter
-/// whose documents the entry lists, if they cannot have changed since the search: see [`super::by_filter`].
+/// Compiles the patterns that the replica may have to match while it applies the command. Later writes wait meanwhile,
+/// so a filter is skipped if the entry lists its matches and the collection cannot have changed since they were found:
+/// see [`super::by_filter`]. `quiet_since` has, for each collection, a log index after which the collection is known to
+/// be unchanged.
 fn compile_needed(prepared: &PreparedCommand, quiet_since: &BTreeMap<Arc<str>, u64>) {
     let StoreCommand::Write(steps) = &prepared.command else { return };
     let (mut searches, mut written) = (prepared.matched.iter(), BTreeSet::new());

@@ -65,13 +65,15 @@ pub(super) fn choose<'a>(collection: &'a Collection, filter: &Filter, sort: &'a 
     ChosenPlan { passed_over, ..best }
 }
 
-/// Returns the maximum number of key ranges in a plan: one for each test and each listed value. The plan decides the work
-/// of a write, so filters that old log entries can contain keep their limit.
+/// Returns the maximum number of key ranges in a plan: one for each test and each listed value. The plan decides how
+/// much work a write counts, and so whether a replayed entry succeeds. A filter within the limits of cluster level 1
+/// may be in an old log entry, so it keeps the old, lower maximum.
 fn ranges_max(filter: &Filter) -> usize {
     if filter.is_large() { TERMS_MAX + LISTED_MAX } else { TERMS_MAX }
 }
 
-/// Returns the longest run of index fields that starts the sort. The run may begin after fields with a fixed value.
+/// Returns the longest run of index fields that equals the first fields of the sort. The run may skip leading index
+/// fields that the filter fixes to one value.
 fn presorted(index: &Index, keys: &KeyRanges, sort: &Sort) -> std::ops::Range<usize> {
     let id = Path::id();
     // An array sorts by its smallest or largest element. The ranges of a narrowed field may leave out that element.

@@ -41,7 +41,7 @@ pub(super) fn check_query(query: &StoreQuery) -> Result<(), StoreError> {
     }
 }
 
-/// Checks the filter of a query. Further pages are not checked again.
+/// Refuses a query whose filter has a date in another form than the stored dates. Only the first page is checked.
 pub(super) fn check_dates_in_query(collections: &Collections, query: &StoreQuery) -> Result<(), StoreError> {
     let (StoreQuery::Find(name, Find { filter, cursor: None, .. })
     | StoreQuery::FindHeld(name, Find { filter, cursor: None, .. })
@@ -58,7 +58,8 @@ pub(super) fn check_dates_in_query(collections: &Collections, query: &StoreQuery
         .map_or(Ok(()), |collection| check_dates(collection, DateOperands::of_read(filter), &[]))
 }
 
-/// Checks the filter of a write that has selected the documents with these ids.
+/// Refuses a write whose filter has a date in another form than the stored dates. `selected` are the ids of the
+/// documents that the filter has matched.
 pub(super) fn check_dates_in_write(
     collection: &Collection,
     filter: &Filter,

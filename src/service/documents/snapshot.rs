@@ -105,12 +105,12 @@ impl Run {
     fn put(self, out: &mut Pieces) {
         out.put_later(self.bytes, move |out| {
             let entries = || self.parts.iter().flat_map(|(leaf, positions)| &leaf.entries()[positions.clone()]);
-            // The documents lie anywhere in memory. In this short loop, the processor fetches many of them at once.
+            // Prefetch the documents, which are scattered in memory. In a loop this short, their cache misses overlap.
             black_box(
                 entries().fold(0, |sum, (id, held)| sum ^ touch(id.as_bytes()) ^ touch(held.document.as_bytes())),
             );
             for item in entries().map(document_item) {
-                // With the length first, the item need not be moved.
+                // Compute the length prefix first, so that the encoded item need not be shifted to make room for it.
                 put_varint(out, encoded_size(&item) as u64);
                 put_head(out, &item);
             }
@@ -118,7 +118,7 @@ impl Run {
     }
 }
 
-/// Reads one byte of each of the first cache lines.
+/// Reads one byte from each of the first eight cache lines of `bytes`, to load them into the CPU cache.
 fn touch(bytes: &[u8]) -> u8 {
     bytes.iter().step_by(64).take(8).fold(0, |sum, byte| sum ^ byte)
 }
@@ -171,7 +171,7 @@ impl SnapshotContent {
         }
     }
 
-    /// Reads a snapshot of either release. The indexes have no entries yet.
+    /// Reads a snapshot in the current or an older format. The indexes have no entries yet.
     ///
     /// # Errors
     /// Fails if the snapshot is corrupt or has a newer format.

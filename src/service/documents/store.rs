@@ -57,9 +57,11 @@ pub struct DocumentState {
     history: ChangeLog,
     /// The clock by which documents expire, in milliseconds. See [`crate::base::lifetime`].
     pub(super) clock: u64,
-    /// Bytes written since this state was created or restored. Measures the age of pins.
+    /// Bytes written since this state was created or restored. The states that are pinned for cursors expire by this
+    /// counter.
     written: u64,
-    /// Not part of the replicated state. A `RefCell`, because queries add pins; they run on the same thread as writes.
+    /// Old states of collections, kept for cursors. Not part of the replicated state. Queries have only `&self` but add
+    /// pins; a `RefCell` is enough, because they run on the same thread as writes.
     pins: RefCell<PinnedStates>,
     uploads: StagedUploads,
     /// Not part of the replicated state.
@@ -72,7 +74,8 @@ pub struct DocumentState {
     refused_for_room: u64,
     /// Whether a large document was stored. Not part of the replicated state.
     had_large_document: bool,
-    /// Whether entries with misread paths or rounded sums are refused: from cluster level 3 on.
+    /// Whether the rules of cluster level 3 apply. They refuse misread paths, rounded sums and patched documents that
+    /// no client could store again, and they shorten the stored replies of batches.
     is_strict: bool,
 }
 
@@ -107,7 +110,7 @@ impl DocumentState {
         }
     }
 
-    /// Continues from the content of a snapshot.
+    /// Replaces the state with the content of a snapshot, and rebuilds the indexes.
     fn replace(&mut self, SnapshotContent { clock, mut collections, history, uploads }: SnapshotContent) {
         collections.values_mut().for_each(|collection| Arc::make_mut(collection).fill_indexes());
         (self.clock, self.collections, self.history, self.uploads) = (clock, collections, history, uploads);
@@ -374,7 +377,8 @@ impl DocumentState {
     }
 
     /// Runs a short search on this thread; a long search starts again on the worker pool.
-    /// If further pages may follow, pins the state at index `pages_at`.
+    /// `pages_at` is the log index that a paginated query reads. If further pages may follow, the state is pinned for
+    /// cursors at that index.
     fn search(
         &self,
         state: Arc<Collection>,
@@ -392,7 +396,8 @@ impl DocumentState {
         };
         let mut in_place =
             Work::new(if cost.patterns > 0 { IN_PLACE_BYTES / PATTERN_SLOWDOWN } else { IN_PLACE_BYTES });
-        // A long list takes long to plan, and a large pattern to set up, however few documents there are.
+        // A long `$in` list is slow to plan, and a large pattern is slow to set up, however few documents there are. So
+        // such a filter goes straight to the worker pool.
         let tried =
             (!cost.is_large).then(|| run(&state, examined_max.min(self.limits.examined_in_place), &mut in_place));
         let answer = match tried {

@@ -54,12 +54,14 @@ pub enum StoreQuery {
     Distinct(String, Find, String),
     /// Groups the matching documents.
     Group(String, Find, Grouping),
-    /// As [`StoreQuery::Find`], but the node keeps the state of the first page until the last page, whatever is written.
+    /// As [`StoreQuery::Find`], but the node keeps the state of the first page until the last page, for exports. It
+    /// drops the state earlier only if too many states are held, if several of them together exceed the memory budget,
+    /// or if no export has requested a page for an hour.
     FindHeld(String, Find),
     /// Frees the states that [`StoreQuery::FindHeld`] keeps.
     ReleaseHeld,
-    /// Is refused if a path of the filter misses a field such as `PM2.5`, or if a date has another form than the
-    /// stored ones. Answers with the count 0.
+    /// Only checks a filter against a collection. The query is refused if a path lacks the escape for a field name such
+    /// as `PM2.5`, or if a date has another form than the stored ones. Otherwise, the answer is the count 0.
     CheckNames(String, Filter),
 }
 
@@ -81,7 +83,8 @@ pub struct Matched {
     pub at: u64,
     /// The ids in the selector's order, or why the write is refused.
     pub ids: Result<Vec<String>, StoreError>,
-    /// The id after which the search stopped; `None` if no further document matched.
+    /// The id after which the search stopped; `None` if no further document matched. An empty id means that the node
+    /// has left the whole search to the replicas.
     pub stopped_after: Option<String>,
 }
 
@@ -421,7 +424,7 @@ pub struct MaintenanceNeeded {
     pub building: bool,
     /// There are documents that will expire.
     pub expiring: bool,
-    /// The index of the last deletion, if the history has older documents.
+    /// The log index of the last deletion, if the change history still has copies of documents from before it.
     pub deletion: Option<u64>,
     /// The time that the store's clock shows, in milliseconds.
     pub clock_ms: u64,

@@ -31,7 +31,8 @@ pub(super) struct Transaction<'s> {
     pub(super) limits: &'s StoreLimits,
     /// The clock by which documents expire.
     pub(super) clock: u64,
-    /// Whether [`Patch::check_merged_names`] and [`Patch::check_exact_sums`] apply.
+    /// Whether the checks of cluster level 3 apply: [`Patch::check_merged_names`], [`Patch::check_exact_sums`] and
+    /// `Document::check_storable`.
     pub(super) is_strict: bool,
     /// The index of the entry.
     pub(super) at: u64,
@@ -174,7 +175,8 @@ impl Transaction<'_> {
         while let Some(id) = ids.next() {
             sum.add(&self.change(name, &id, None, write.patch.as_ref(), prepared.unix_ms)?);
             self.work.record(write.patch.as_ref().map_or(0, Patch::operand_cost));
-            // The proposing node could not know about new matches, or how much the documents grow.
+            // The proposing node has sized the batch, but could not foresee new matches or how much the documents grow.
+            // So the replicas check the limits again, and end the batch early if needed.
             let is_full = sum.matched >= write.limit.min(WRITTEN_MAX) || self.work.done() > 3 * WRITTEN_BYTES;
             if is_full && ids.len() > 0 {
                 return Ok(Written { next: Some(id), ..sum });
@@ -297,7 +299,8 @@ impl Transaction<'_> {
             return Err(StoreError::Full { held, budget });
         }
         if !state.indexes.is_empty() {
-            // Deleting one document must be possible, however many index entries the document has.
+            // Deleting one document must be possible, however many index entries it has. So this work is only recorded,
+            // and cannot fail the current change.
             self.work.record((change.new_bytes + change.old_bytes) / COPY_SPEED);
         }
         *self.written += change.new_bytes;

@@ -68,7 +68,9 @@ impl<T> UploadQueue<T> {
         Some((next, caller))
     }
 
-    /// Returns the pause after a part that was applied at `index`. Other writers get three quarters of the log's time.
+    /// Returns how long to pause after a part that was applied at `index` and `took` this long; `None` if the log has
+    /// had no other entry since the previous part. The pause leaves other writers three quarters of the log's time, but
+    /// lasts at most `PAUSE_MAX`.
     pub(super) fn pause_after(&mut self, index: u64, took: Duration) -> Option<Duration> {
         let has_others = std::mem::replace(&mut self.0.front_mut()?.applied, index) + 1 < index;
         has_others.then(|| (3 * took).min(PAUSE_MAX))
@@ -95,7 +97,7 @@ struct StagedUpload {
 impl StagedUploads {
     pub(super) fn add(&mut self, at: u64, id: UploadId, part: Bytes) {
         let mut parts = self.remove(id);
-        // The node has given up its earlier upload.
+        // A node sends one upload at a time, so it has abandoned any other upload that is still staged.
         self.0.retain(|upload| upload.id.node != id.node);
         if self.0.len() == UPLOADS_MAX {
             self.0.remove(0);

@@ -18,9 +18,10 @@ pub(super) const COPY_SPEED: u64 = 4;
 pub(super) const BUILD_BYTES: u64 = 4 << 20;
 /// Bytes that a query may read in its [trial](Allowance::is_trial). That is enough for a full page.
 const TRIAL_BYTES: u64 = 4 << 20;
-/// Minimum that each step of a trial counts, in bytes, because small documents cost more than their bytes.
+/// Minimum work that each step counts against `TRIAL_BYTES`, because a small document costs more than its size
+/// suggests.
 const STEP_BYTES_MIN: u64 = 1 << 10;
-/// Testing a document counts its text, and then its arrays.
+/// Number of steps that testing one document counts: one for its text, and one for its arrays.
 const STEPS_PER_DOCUMENT: u64 = 2;
 
 /// Counts the document bytes read by a query or a write.
@@ -30,7 +31,8 @@ const STEPS_PER_DOCUMENT: u64 = 2;
 pub(super) struct Work {
     done: u64,
     max: u64,
-    /// Only jobs on the worker pool have one, so a write is never interrupted.
+    /// Tells a job on the worker pool when to give up. `None` on the log's thread, so applying a write is never
+    /// interrupted.
     allowance: Option<Allowance>,
     /// The work that counts against [`TRIAL_BYTES`].
     spent: u64,
@@ -42,8 +44,8 @@ impl Work {
         Work { done: 0, max, allowance: None, spent: 0, is_interrupted: false }
     }
 
-    /// Runs a part of a job on the worker pool. If it uses up the allowance, its work fails, and whatever `run` makes of
-    /// that failure is dropped.
+    /// Runs `run` as a part of a job on the worker pool. If the job is cancelled or exceeds its trial, `Work::add`
+    /// fails inside `run`; the result of `run` is then discarded, and this function returns `None`.
     pub(super) fn within<T>(allowance: &Allowance, run: impl FnOnce(&mut Work) -> T) -> Option<T> {
         let mut work = Work { allowance: Some(allowance.clone()), ..Work::new(QUERY_BYTES_MAX) };
         let result = run(&mut work);
@@ -72,7 +74,8 @@ impl Work {
         if self.is_interrupted { Err(StoreError::Work { max: self.max }) } else { Ok(()) }
     }
 
-    /// Ends a trial at once if this number of documents would exceed it. That keeps a burst of scans from delaying short queries.
+    /// Ends a trial, the short first run of a query on the worker pool, at once if testing this many documents would
+    /// exceed its limit. That keeps a burst of scans from delaying short queries.
     pub(super) fn foresee(&mut self, documents: u64) -> Result<(), StoreError> {
         let bytes = documents.saturating_mul(STEP_BYTES_MIN * STEPS_PER_DOCUMENT);
         if bytes > TRIAL_BYTES { self.proceed(bytes) } else { Ok(()) }

@@ -21,7 +21,8 @@ pub struct DocumentIter<T> {
 impl DocumentsHandle {
     /// Returns all documents that a query finds, as values of your program. The iterator reads page by page
     /// ([`Find::limit`] documents each), and all pages show the same state of the collection. It blocks at the start of
-    /// each page, and ends after an error.
+    /// each page, and ends if a page cannot be read. A document that does not fit `T` gives an error, and the iterator
+    /// continues with the next one.
     ///
     /// ```no_run
     /// use nodewright::documents::Find;

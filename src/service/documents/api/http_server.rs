@@ -165,13 +165,14 @@ impl Running {
         Box::pin(async move { answer.await.map_err(Into::into) })
     }
 
-    /// Starts a call, which its component handles after the server has read the other requests that have arrived.
+    /// Starts a call, but lets its component handle it only after the server has read the other requests that have
+    /// already arrived. The component then gets their calls as one batch.
     fn call_with_others<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
         let (answered, gathered) = self.handle().call_gathered(AnyCall::new(call), timeout);
         if let Some(gathered) = gathered
             && let Ok(server) = tokio::runtime::Handle::try_current()
         {
-            // A new task runs after the tasks that are ready.
+            // Dropping `gathered` lets the component run. A new task does that, because it runs after all ready tasks.
             server.spawn(async move { drop(gathered) });
         }
         Pending::new(answered)
@@ -261,7 +262,8 @@ impl StoreBackend for Running {
     }
 
     fn remove(&self, node: NodeId, timeout: Duration) -> StoreFuture<()> {
-        // The work goes in short steps, and ends with the request. So it does not outlast the caller's access key.
+        // The removal runs in short steps, and stops when the request is dropped. So it does not continue after the
+        // caller's access key has been removed.
         let running = self.clone();
         if !self.has_files() {
             return Box::pin(async move { Ok(running.remove_vote(node, timeout).await?) });

@@ -22,7 +22,7 @@ const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 /// A response up to this size fits into the socket's buffer at once, so there is no transfer to cut off.
 const UNGUARDED_BYTES_MAX: u64 = 64 << 10;
 
-/// Each purpose has its own budget, so slow readers cannot stop writers.
+/// The memory budgets for bodies. Each purpose has its own, so slow readers cannot stop writers.
 pub(super) struct Budgets {
     pub(super) requests: Budget,
     /// Counts the JSON text that handlers and filters parse. Parsed values need many times the memory of their text.
@@ -73,7 +73,8 @@ pub(super) async fn read(
         if upload.received > INLINE_BYTES_MAX && !reservation.covers(upload.received) {
             // Reserve everything at once. Bodies that each hold a part and wait for more could deadlock.
             let Ok(reserved) = timeout(time_limit, budget.reserve(bytes_max as usize)).await else {
-                // Many clients read the response only after they have sent the whole body.
+                // Drain the body before refusing, because many clients read the response only after they have sent it
+                // all.
                 while upload.next().await?.is_some() {}
                 return Err(busy());
             };

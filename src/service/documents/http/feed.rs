@@ -24,7 +24,7 @@ pub(super) const PAGE: u32 = 500;
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Time in which a majority must confirm that a quiet node is up to date. An election takes less.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
-/// The memory of one feed's pages, and of all feeds together.
+/// Maximum memory of one feed's pages, and (below) of all feeds together, in bytes.
 const WINDOW_BYTES_MAX: usize = 4 << 20;
 pub(super) const TOTAL_BYTES_MAX: u32 = 64 << 20;
 /// The memory of a page besides its text, estimated.
@@ -54,7 +54,7 @@ pub(super) struct Page {
     after: u64,
     through: u64,
     changes: Vec<DocumentChange>,
-    /// The text for watches without a filter.
+    /// The changes as rendered server-sent events, shared by all watches without a filter.
     events: Vec<u8>,
     _reservation: Reservation,
 }
@@ -63,7 +63,8 @@ pub(super) struct Page {
 pub(super) enum Next {
     /// At least one page.
     Pages(Vec<Arc<Page>>),
-    /// There was no change for [`KEEPALIVE_INTERVAL`], and a majority has confirmed that this node is up to date.
+    /// The feed has nothing after the position yet. Either there was no change for [`KEEPALIVE_INTERVAL`] and a
+    /// majority has confirmed that this node is up to date, or the feed has advanced, but not past the position.
     Quiet,
     /// The feed does not have these changes.
     Behind,

@@ -1,4 +1,4 @@
-//! The REST API of the document store, and its client. A file imports only files of later rows.
+//! The REST API of the document store, and its client. A file imports only files of its own row or of later rows.
 //!
 //! | file | what |
 //! |---|---|
@@ -20,12 +20,13 @@
 //! Request heads, bodies and stalled responses have timeouts. See [`HttpLimits`](crate::web::HttpLimits). Each connection has at most one
 //! request in progress, which may wait for its turn.
 //!
-//! **Access.** If the server has a token, every request must include it. Otherwise, only programs on the same machine
-//! have access: requests from web pages and requests for a foreign host name are refused.
+//! **Access.** If the server has a token, each API request must include it or an access key. Otherwise, only programs
+//! on the same machine have access: requests from web pages and requests for a foreign host name are refused.
 //! Two exceptions serve web pages: allowed origins, and watch tokens.
 //!
 //! Each connection stays on one of a few threads, which run tokio's current-thread runtime. Like a user's thread, each
-//! may block until a component's mailbox has room. The mailbox's capacity is larger than the number of permits.
+//! may block until a component's mailbox has room. To avoid that, the server admits fewer concurrent requests to the
+//! store (`WorkPermits`) than its mailbox holds.
 
 mod backend;
 mod batch;
@@ -58,7 +59,8 @@ pub use state::HttpOptions;
 /// The request header with a write's idempotency key: 32 hexadecimal digits, or a UUID. A repeated write with the same
 /// key takes effect only once.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
-/// The request header with which each page of a long query asks the node to keep its state, whatever is written.
+/// The request header that asks the node to keep a long query's state until the last page, so that its cursor does not
+/// expire like an ordinary one. Send it with each page.
 pub const HOLD: &str = "nodewright-hold";
 /// The response header with the log index of the read or write.
 pub const INDEX: &str = "nodewright-index";

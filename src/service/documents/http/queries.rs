@@ -70,7 +70,7 @@ pub(super) async fn find(app: Arc<AppState>, request: HttpRequest) -> Result<Res
 }
 
 pub(super) async fn count(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
-    /// Order and pages have no effect on a count, so they are refused.
+    /// Sorting and pagination have no effect on a count, so their members are refused as unknown.
     #[derive(Deserialize, Default)]
     #[serde(deny_unknown_fields, default)]
     struct Body {

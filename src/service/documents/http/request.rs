@@ -148,8 +148,8 @@ impl HttpRequest {
         Ok(first)
     }
 
-    /// The precondition of a write on one document: at least one, and several for a list in `If-Match`. The write
-    /// takes effect if one of them holds.
+    /// Returns the preconditions of a write on one document. There is exactly one, perhaps `Precondition::None`, unless
+    /// `If-Match` lists several revisions. The write takes effect if one of them holds.
     pub(super) fn conditions(&self) -> Result<Vec<Precondition>, Problem> {
         // Several lines of a header are one list.
         let header = |name| {
@@ -170,7 +170,8 @@ impl HttpRequest {
         }
     }
 
-    /// For writes that have no precondition. Ignoring one would do what the client wanted to prevent.
+    /// Refuses `If-Match` and `If-None-Match`, on routes that support no precondition. Ignoring such a header would
+    /// perform the write that the client wanted to prevent.
     pub(super) fn refuse_conditions(&self) -> Result<(), Problem> {
         match [header::IF_MATCH, header::IF_NONE_MATCH].iter().find(|name| self.headers.contains_key(*name)) {
             Some(name) => Err(Problem::bad("revision", format!("{name} is only for the route of one document"))),
@@ -280,7 +281,8 @@ fn parsed_in_request(text: &[u8]) -> Result<(usize, usize), Problem> {
             check_writes(value)?;
             elements(value).enumerate().try_fold(all, |all, (at, write)| match is_object(write) {
                 true => Ok(sum(all, parsed_in_request(write)?)),
-                // Serde would take the elements of a list for the fields, and so a string for a checked document.
+                // Serde would read the elements of an array as the fields of the write. A client's string could then
+                // pose as the validated compact text of a document.
                 false => Err(Problem { write: Some(at), ..invalid(&"each write has to be an object") }),
             })
         }

@@ -1,5 +1,5 @@
-//! The table of routes, and the way of a request from its path to its handler. The OpenAPI description is generated
-//! from the same table.
+//! The table of routes, and the dispatch of a request to its handler. The OpenAPI description is generated from the
+//! same table.
 
 use super::problem::{BUSY, Problem};
 use super::request::{Caller, HttpRequest, PathParams, Rule};

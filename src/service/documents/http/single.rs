@@ -97,7 +97,8 @@ async fn put_if(
 
 pub(super) async fn patch(app: Arc<AppState>, request: HttpRequest) -> Result<Response, Problem> {
     let patch = request.patch(&request.param("id"))?;
-    // A backend may forward its users' merge patches after it has checked their names. `$set` would evade that check.
+    // An application server may forward its users' merge patches after it has checked their field names. An operator
+    // such as `$set` would evade that check, so a body that is declared as a merge patch must have none.
     if patch.has_operators() && declares_merge_patch(&request) {
         let why =
             format!("a body of the type {MERGE_PATCH} has no operators such as '$set': send it as application/json");
@@ -155,8 +156,8 @@ async fn conditionally<F: Future<Output = Result<Response, Problem>>>(
         conditions.sort_by_key(|condition| Some(*condition) != present);
     }
     let mut result = write(conditions[0]).await;
-    // An earlier attempt with this idempotency key may have chosen another revision. Only the same command gets the
-    // stored outcome.
+    // An earlier attempt with this idempotency key may have chosen another revision from the list, and the log returns
+    // the stored outcome only for an identical command. So after `KeyReused`, try the other revisions.
     for condition in &conditions[1..] {
         if !result.as_ref().is_err_and(|problem| problem.code == StoreError::KeyReused.code()) {
             break;

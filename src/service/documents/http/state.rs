@@ -1,4 +1,4 @@
-//! What all route handlers share: the options, the limits and the way to the store.
+//! What all route handlers share: the options, the limits and access to the store.
 
 use super::backend::StoreBackend;
 use super::body::Budgets;

@@ -73,7 +73,7 @@ pub(super) async fn changes(app: Arc<AppState>, request: HttpRequest) -> Result<
     let watch = WatchQuery { collection: None, after, limit: PAGE };
     let level = request.level()?;
     let result = app.ask(StoreQuery::Changes(watch), level, &request).await?;
-    // At another level, this node may only be behind.
+    // Only a linearizable read proves that `after` is ahead of the log. At a weaker level, this node may just lag.
     if level == Consistency::Linearizable {
         check_position(after, result.applied)?;
     }

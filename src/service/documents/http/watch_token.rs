@@ -97,7 +97,8 @@ fn parts(token: &str) -> Option<(u64, &str)> {
     Some((end_ms.parse().ok()?, signature))
 }
 
-/// The first word separates these signatures from the signatures of cookies.
+/// Signs the expiry time and the path. The prefix `watch` keeps the signature from being valid for a cookie, and the
+/// other way round.
 fn signature(bearer: &BearerToken, end_ms: u64, path: &str) -> Option<BearerToken> {
     bearer.sign(&format!("watch {end_ms} {path}"))
 }

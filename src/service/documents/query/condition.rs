@@ -13,7 +13,7 @@ pub(super) enum Condition {
     And(Vec<Condition>),
     Or(Vec<Condition>),
     Not(Box<Condition>),
-    /// At least one end of the path passes the test.
+    /// The test holds for at least one place that the path reaches. A path through an array reaches several.
     Field(Path, Test),
     /// The value itself passes the test, as in `{"$elemMatch": {"$gt": 3}}`.
     Itself(Test),
@@ -136,7 +136,8 @@ impl Condition {
     }
 }
 
-/// Returns bytes that the compact text of each value contains that is equal to one of `values`.
+/// Returns a substring that occurs in the compact text of every value equal to one of `values`, so that a text search
+/// can skip other values. `None` unless `values` is a single string, boolean or small unsigned integer.
 pub(super) fn needle(values: &[LeanValue]) -> Option<String> {
     /// A larger integer can be equal to a double with an exponent.
     const PLAIN_BELOW: u64 = 1_000_000_000_000_000;

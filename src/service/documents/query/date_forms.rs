@@ -50,13 +50,14 @@ enum Operator {
 }
 
 impl DateOperands {
-    /// Programs page through a collection with `$gt` on the id, whatever its ids look like. The operand is then a stored
-    /// id, so it only needs the form of one.
+    /// Collects the operands of a query's filter. Programs paginate with `$gt` on the id, whatever their ids look like,
+    /// and the operand is then a stored id. So that test is checked like an equality: one stored id must have its form.
     pub(crate) fn of_read(filter: &Filter) -> Self {
         Self::of(filter, Operator::Equality)
     }
 
-    /// A write by filter pages with `after`, so each of its ranges must be right.
+    /// Collects the operands of a write's filter. A write continues with `after` and needs no `$gt` on the id for that,
+    /// so such a test is checked like any other range.
     pub(crate) fn of_write(filter: &Filter) -> Self {
         Self::of(filter, Operator::Range)
     }
@@ -93,7 +94,8 @@ impl DateOperands {
         S: Iterator<Item = &'d [u8]>,
     {
         for ((path, operator, _), operand) in &self.0 {
-            // Beside a date, a word such as "n/a" can only stand for a missing date.
+            // If the operand is a date, a stored word such as "n/a" can only stand for a missing date, so it is
+            // skipped.
             let skips_words = is_date(operand);
             let counts = |text: &String| if skips_words { has_digit(text) } else { !text.is_empty() };
             let stored = strings_at(path, first()).filter(counts).take(SAMPLE_STRINGS);

@@ -1,7 +1,8 @@
 //! The tests of a filter that every document passes if their field is misspelled, or has another type.
 //!
 //! `{"zip": {"$ne": "10115"}}` is meant to spare some documents. If all zip codes are numbers, or the field is `Zip`, it
-//! spares none. That is the usual meaning of filters, so the store accepts it, but the commands ask before they write.
+//! spares none. That is the usual meaning of filters, so the store accepts it, but the command line asks for
+//! confirmation before it writes.
 
 use super::condition::Test;
 use super::lean::LeanValue;
@@ -10,9 +11,9 @@ use super::{Filter, Path};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A field that some document must have, or a test of the filter can exclude nothing.
+/// A field that a test of the filter relies on. If no document has it, the test excludes no document.
 pub(crate) struct NeededField {
-    /// The field and its types, as in `'zip' with a string`.
+    /// The field and its types, as in `'zip' of the type string`.
     pub(crate) description: String,
     /// A filter for the documents that have this field.
     pub(crate) filter: Value,

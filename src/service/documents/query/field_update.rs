@@ -284,9 +284,10 @@ fn pop_last(array: &[u8]) -> Vec<u8> {
     part(array, 0..elements(array).count().saturating_sub(1))
 }
 
-/// Removes the elements that `is_pulled` selects. If the text of all these contains `needle`, no others are parsed.
+/// Removes the elements that `is_pulled` selects. `needle`, if given, must occur in the text of each such element;
+/// elements without it are then not parsed.
 pub(super) fn pull(array: &[u8], needle: Option<&str>, is_pulled: impl Fn(Lean<'_>) -> bool) -> Vec<u8> {
-    // Neighbours that stay are copied together. They begin at `kept`.
+    // Each run of remaining elements is copied at once. `kept` is the offset at which the current run starts.
     let (mut out, mut kept) = (Vec::with_capacity(array.len()), 1);
     out.push(b'[');
     let mut test = |item: Lean<'_>, start: usize, length: usize| {

@@ -48,7 +48,8 @@ const OF_SIZES: &str = "$eq, $ne, $gt, $gte, $lt, $lte, $in, $nin";
 pub struct Filter(Arc<ParsedFilter>);
 
 struct ParsedFilter {
-    /// Other nodes get the filter as it was written, so the filter is within the limits there, too.
+    /// The filter as it was written. Other nodes receive this form, so a filter that is within the limits here is
+    /// within them there, too.
     source: Value,
     condition: Condition,
     cost: FilterCost,
@@ -242,7 +243,8 @@ impl FilterParser {
             "$or" => self.filters(name, value).map(Condition::Or),
             "$nor" => Ok(Condition::Or(self.filters(name, value)?).negated()),
             "$not" => Ok(self.filter(value)?.negated()),
-            // `$ net` is no misspelled operator, and the error of its path names the right spelling.
+            // A name such as `$ net` is a field, not a misspelled operator. It goes on to the path parser, whose error
+            // shows how to escape it.
             name if is_operator(name) && name[1..].starts_with(char::is_lowercase) => {
                 Err(QueryError::UnknownOperator { operator: name.into(), known: OF_FILTERS })
             }

@@ -31,9 +31,9 @@ enum Cell {
     Float(f64),
     /// A part of the strings.
     String(Span),
-    /// Cells of this level.
+    /// The level that holds the elements, and their range in it.
     Array(u32, Span),
-    /// Cells of this level, in which names and values alternate. The names are sorted.
+    /// The level that holds the members, and their range in it. Names and values alternate, sorted by name.
     Object(u32, Span),
 }
 
@@ -87,8 +87,8 @@ impl LeanValue {
         value
     }
 
-    /// Replaces the value with compact text, and keeps its memory. Of objects outside of arrays, only the `wanted`
-    /// fields are read.
+    /// Parses compact text into this value, and reuses its allocations. With `wanted`, only these fields of an object
+    /// are read; objects inside arrays are read whole.
     pub(crate) fn read(&mut self, text: &[u8], wanted: Option<&WantedFields<'_>>) {
         self.clear();
         self.root = self.parse_wanted(text, wanted, 0);

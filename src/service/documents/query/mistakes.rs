@@ -1,4 +1,4 @@
-//! Filters, patches and paths that are valid, but that nobody means.
+//! Refuses filters, patches and paths that are valid, but almost certainly not what their author meant.
 //!
 //! Old log entries may contain them, and keep their meaning. So the parsers accept them, and a node checks new requests.
 

@@ -77,7 +77,8 @@ impl Patch {
         if depth(text.as_bytes()) > DEPTH_MAX {
             return Err(QueryError::TooDeep { what: "the patch" });
         }
-        // Like each name with `$`, this name is no data in a patch. `operand` would hide it from that check.
+        // A patch refuses operator names inside its values, and `RAW_KEY` looks like one. But `operand` and
+        // `literal_text` let it pass for the sake of old log entries, so new patches are checked for it here.
         if has_raw_key(text.as_bytes()) {
             return Err(QueryError::Misplaced { operator: RAW_KEY.into() });
         }

@@ -229,7 +229,8 @@ impl FromStr for Path {
         } else if steps.iter().any(|step| step.name.is_empty()) {
             return refused(r#"has an empty name: write a dot in a name as in 'No\.' (in JSON: "No\\.")"#);
         }
-        // With only one spelling for each name, `has_dollar_name` knows whether the text had this escape.
+        // The escape `\$` is required for names that look like operators, and refused for all others. With only one
+        // spelling for each name, `has_dollar_name` can tell from the names whether the text had the escape.
         match steps.iter().enumerate().find(|(at, step)| is_operator(&step.name) != escaped_dollars.contains(at)) {
             Some((_, step)) if is_operator(&step.name) => return refused(DOLLAR_NAME),
             Some(_) => return refused("needs no backslash before '$'"),

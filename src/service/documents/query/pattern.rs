@@ -19,8 +19,8 @@ pub(crate) const PATTERNS_MAX: u64 = 16;
 const PATTERN_BYTES_MAX: usize = 1024;
 /// Memory limit of a compiled pattern, and of its cache, in bytes.
 const COMPILED_BYTES_MAX: usize = 2 << 20;
-/// A pattern beyond that limit may take the memory of this many patterns, and then counts as so many. `\p{L}{1,255}`
-/// needs that.
+/// A *large* pattern, such as `\p{L}{1,255}`, exceeds `COMPILED_BYTES_MAX`. It may use this many times that limit, and
+/// counts as this many patterns against `PATTERNS_MAX`.
 const LARGE_PATTERN_SHARES: u64 = 8;
 static PATTERNS: PatternCache<Source> = PatternCache::new(CACHED_MAX, CACHE_BYTES_MAX);
 /// Maximum number of patterns in the cache.
@@ -96,7 +96,8 @@ struct Compiled {
 }
 
 impl Pattern {
-    /// Compiles a pattern with the letters of `$options`, and adds the pattern to the request's `count`.
+    /// Parses a pattern with the letters of `$options`, and adds it to the request's `count` of patterns. Also compiles
+    /// it, except inside `deferred`.
     pub(super) fn new(pattern: &str, options: &str, count: &mut u64) -> Result<Self, QueryError> {
         if pattern.len() > PATTERN_BYTES_MAX {
             return Err(QueryError::Pattern(format!("the pattern is longer than {PATTERN_BYTES_MAX} bytes")));
@@ -226,7 +227,8 @@ fn add_shares(count: &mut u64, shares: u64) -> Result<(), QueryError> {
     Ok(())
 }
 
-/// The first lines of the library's message repeat the rewritten pattern, which the user has never seen.
+/// Converts an error of the regex library, and keeps only its last line. The other lines repeat the rewritten pattern,
+/// which the user has never seen.
 fn invalid(error: &impl std::fmt::Display) -> QueryError {
     QueryError::Pattern(error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").into())
 }
@@ -368,7 +370,7 @@ impl<S: Cached> PatternCache<S> {
         source
     }
 
-    /// Drops the oldest patterns, until the rest is within the limits.
+    /// Drops the least recently used patterns, until the rest is within the limits.
     pub(super) fn trim(&self) {
         let (mut sources, mut bytes) = (self.sources(), 0);
         let fitting = sources.iter().take(self.patterns_max).take_while(|source| {
@@ -406,7 +408,8 @@ fn mark_alternations(tree: &mut Ast) {
         Ast::Alternation(branches) => {
             let span: ast::Span = branches.span;
             branches.asts.iter_mut().for_each(mark_alternations);
-            // An empty branch has no beginning to share, and a group is never merged into an outer alternation.
+            // Keep the library from simplifying: an added empty branch leaves the branches no common prefix, and a
+            // capture group is never merged into an outer alternation. `without_marks` removes both.
             branches.asts.push(Ast::empty(span));
             let inner: Box<Ast> = Box::new(std::mem::replace(tree, Ast::empty(span)));
             *tree = Ast::group(ast::Group { span, kind: ast::GroupKind::CaptureIndex(ALTERNATION_GROUP), ast: inner });

@@ -159,7 +159,7 @@ pub fn fuzzed(input: &[u8]) {
     judge(&filter, &a, &b);
 }
 
-/// Planted: an order that compares numbers as floats.
+/// Fuzz target with a planted bug: an order that compares numbers as floats.
 ///
 /// # Panics
 /// On what shows the bug.
@@ -173,7 +173,7 @@ pub fn planted_floats(input: &[u8]) {
     }
 }
 
-/// Planted: keys that hold strings without an end.
+/// Fuzz target with a planted bug: keys whose strings have no terminator.
 ///
 /// # Panics
 /// On what shows the bug.

@@ -61,7 +61,7 @@ pub(super) fn length(text: &[u8]) -> usize {
     measure(text).0
 }
 
-/// Returns where the element begins that reaches `position`. `list` begins with an element.
+/// Returns the offset of the element that contains the byte at `position`. `list` must start at an element.
 pub(super) fn element_at(list: &[u8], position: usize) -> usize {
     let (mut at, mut open, mut start) = (0, 0, 0);
     while let Some(byte) = list[..position].get(at) {

@@ -291,7 +291,7 @@ async fn side_request(endpoint: &Endpoint, at: SocketAddr, request: Builder) -> 
     connection.sender.send_request(request).await.ok()
 }
 
-/// Returns `None` if the server does not tell.
+/// Asks the node at `at` whether it knows a leader. Returns `None` if it gives no readable status.
 async fn knows_leader(endpoint: Endpoint, at: SocketAddr, token: Option<BearerToken>) -> Option<bool> {
     let mut request = Request::get("/v1/status");
     if let Some(token) = token {
@@ -308,7 +308,7 @@ pub(super) fn extra_time(bytes: usize) -> Duration {
     Duration::from_secs(bytes as u64 >> 20)
 }
 
-/// Connects to the first of the client's servers.
+/// Keeps the client's addresses in the order in which to try them, and connects to the first one.
 pub(super) struct Dialler {
     endpoints: Endpoints,
     /// The address of the last connection.
@@ -370,7 +370,7 @@ impl Dialler {
         }
     }
 
-    /// Returns the number of attempts that reach each node behind all names.
+    /// Returns how many attempts it takes to try every node once. A name may resolve to several addresses.
     pub(super) fn round(&self) -> usize {
         self.names() * self.most_addresses.max(1)
     }

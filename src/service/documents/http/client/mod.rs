@@ -58,7 +58,7 @@ const GRACE: Duration = Duration::from_secs(3);
 const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 /// Pause after each round of attempts on all nodes.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
-/// The code of a problem that only a change of certificates or addresses solves.
+/// The error code of a refused TLS handshake. Only other certificates or addresses can fix that, and no retry.
 const TLS: &str = "tls";
 
 /// A blocking client that makes one call at a time. Create one client per thread.
@@ -254,8 +254,9 @@ impl HttpClient {
         self.key = Some((key, false));
     }
 
-    /// Makes errors name only idempotency keys that the caller has set. A command's user would pass a generated key to
-    /// `--key`, where it would replace the key of a write that may have been done.
+    /// Makes errors name only the idempotency keys that the caller has set, and not those that the client generates. On
+    /// the command line, a user would pass a generated key to `--key`, where it would replace the key of a write that
+    /// may have been done.
     #[cfg(feature = "cli")]
     #[must_use]
     pub(crate) fn hiding_own_keys(self) -> Self {
@@ -341,7 +342,7 @@ impl HttpClient {
         }
     }
 
-    /// Returns the number of attempts that reach each node.
+    /// Returns how many attempts it takes to try every node once.
     pub(crate) fn round(&self) -> usize {
         self.dialler.round()
     }
@@ -461,7 +462,7 @@ fn classify(request: &HttpClientRequest, reply: HttpResponse, endpoint: &Endpoin
     let is_answer = match reply.status {
         200..300 => proof.is_in(&reply.headers, &reply.body),
         304 => proof != Proof::Receipt && request.headers.iter().any(|(name, _)| *name == "if-none-match"),
-        // A page answers a form or a login in this way.
+        // The node's web pages answer a form or a login with this redirect.
         303 => proof == Proof::Nothing,
         _ => false,
     };

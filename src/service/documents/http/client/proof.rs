@@ -21,9 +21,9 @@ pub(super) struct ReceiptBody {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Proof {
     Receipt,
-    /// The index of a read, or these members.
+    /// The header with a read's log index, or else a JSON body with these members.
     Members(&'static [&'static str]),
-    /// The request is for a page, or its answer has no body.
+    /// No proof is needed: the request is for a web page, or its answer has no body.
     Nothing,
 }
 
