@@ -24,9 +24,10 @@ use std::io;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, PoisonError};
 
-/// The timer for the earliest deadline. Components number their timers from 0.
+/// The timer for the earliest deadline of the *parked* calls, which wait until the component is ready. Its id cannot
+/// collide with those of the component's timers, which are numbered from 0.
 pub(super) const PARKED_DEADLINE: TimerId = TimerId(u64::MAX);
-/// Maximum number of waiting calls. Further calls are answered with `NotReady` at once.
+/// Maximum number of parked calls. Further calls are answered with `NotReady` at once.
 const PARKED_MAX: usize = 4096;
 
 /// A component's state in human-readable form, as names and values.
@@ -184,7 +185,8 @@ impl<C: NetComponent> Adapter<C> {
         let mut any = false;
         while !self.parked.is_empty() && self.component.is_ready() {
             let Some((call, reply_to, deadline)) = self.parked.next(out) else { break };
-            // The previous input was handled completely: if a call fails now, only the call is lost.
+            // If the parked call panics, the driver reads `handled` to find the message that caused the failure. The
+            // previous input was handled completely, so mark all its messages as handled: only the call is lost.
             self.handled = u32::MAX;
             any = true;
             let mut cx = Context { out: &mut *out, state: &mut self.state, me: self.me, now, members: &self.members };
@@ -445,13 +447,15 @@ pub enum ErasedInput {
     Stop,
 }
 
-/// Opens the answer to `Inspect`, `Explain` or `ExplainRequest`. `T` is the type that the variant names.
+/// Downcasts the answer to `Inspect`, `Explain` or `ExplainRequest`. `T` is the answer type that the documentation of
+/// the variant names.
 pub(crate) fn description<T: 'static>(answer: Erased) -> Option<T> {
     answer.downcast().ok().map(|answer| *answer)
 }
 
 struct ParkedCall {
-    /// The lock is never contended: it lets models share components between threads.
+    /// The model checker shares components between threads, but a call is not `Sync`. The mutex exists only to make it
+    /// `Sync`, and is never contended.
     call: Mutex<AnyCall>,
     reply_to: ReplyTo,
     deadline: Time,
@@ -487,7 +491,7 @@ impl ParkedCalls {
         }
     }
 
-    /// Returns the oldest call.
+    /// Removes and returns the oldest call.
     fn next(&mut self, out: &mut dyn Outbox) -> Option<(AnyCall, ReplyTo, Time)> {
         let ParkedCall { call, reply_to, deadline } = self.0.pop_front()?;
         if self.0.is_empty() {
@@ -522,8 +526,8 @@ impl ParkedCalls {
     }
 }
 
-/// A component that can be part of a model's state. Equal components must behave identically from then on, and
-/// clones must not share mutable data.
+/// A component that the model checker can copy and compare, as a part of a model's state. Equal components must behave
+/// identically from then on, and clones must not share mutable data.
 ///
 /// Two open calls are equal if they would return the same signal for an error. So the signal
 /// must contain everything that the closure of [`Context::call`](super::Context::call) captured.

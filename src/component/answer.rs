@@ -16,7 +16,7 @@ struct Slot {
     content: Mutex<Content>,
     /// True from the arrival of the answer on, also after the caller has taken it. Set while `content` is locked.
     has_ended: AtomicBool,
-    /// The [`AnswerReceiver`] is dropped.
+    /// Set when the [`AnswerReceiver`] is dropped.
     is_abandoned: AtomicBool,
     ended: Condvar,
 }
@@ -53,10 +53,11 @@ impl Content {
     }
 }
 
-/// Ends one call. If it is dropped, the caller gets [`CallError::Stopping`].
+/// The sending half, which completes one call. If it is dropped without an answer, the caller gets
+/// [`CallError::Stopping`].
 pub(crate) struct AnswerSender(Arc<Slot>);
 
-/// Gives the answer once, and [`CallError::Failed`] to each later wait.
+/// The receiving half. The first wait returns the answer, and each later wait returns [`CallError::Failed`].
 pub(crate) struct AnswerReceiver(Arc<Slot>);
 
 impl Awaited for Slot {
@@ -71,7 +72,7 @@ pub(crate) fn answer_slot() -> (AnswerSender, AnswerReceiver) {
 }
 
 impl AnswerSender {
-    /// Returns whether the caller still wanted the answer.
+    /// Sends the answer. Returns whether the caller was still waiting for it.
     pub(crate) fn send(self, answer: CallResult) -> bool {
         let is_wanted: bool = !self.0.is_abandoned();
         self.0.end(answer);
@@ -92,7 +93,7 @@ impl Drop for AnswerSender {
 }
 
 impl AnswerReceiver {
-    /// Stands for a call that has failed before it was sent.
+    /// Returns a receiver that already holds the error, for a call that has failed before it was sent.
     pub(crate) fn failed(why: CallError) -> Self {
         let (sender, receiver) = answer_slot();
         sender.send(Err(why));
@@ -144,7 +145,8 @@ impl AnswerReceiver {
 impl Drop for AnswerReceiver {
     fn drop(&mut self) {
         self.0.is_abandoned.store(true, Ordering::Relaxed);
-        // A waker can keep its task's memory until the call ends.
+        // The sender keeps the slot alive until the call ends, and a waker in the slot would keep its task's memory
+        // allocated for that long. So drop the waker now.
         if !self.has_ended() {
             let _task: Option<Waker> = self.0.content().task.take();
         }

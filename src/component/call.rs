@@ -127,7 +127,7 @@ impl<Q: Call> Reply<Q> {
         self.deadline
     }
 
-    /// Brings the deadline forward to `limit`, if there is an earlier one.
+    /// Shortens the deadline to `limit`, if `limit` is earlier.
     pub(crate) fn limited(self, limit: Option<Time>) -> Self {
         Reply { deadline: limit.map_or(self.deadline, |limit| limit.min(self.deadline)), ..self }
     }
@@ -143,18 +143,18 @@ impl<Q: Call> Reply<Q> {
         Reply { to: self.to, deadline: self.deadline, waiter: self.waiter, call: PhantomData }
     }
 
-    /// Erases the type, so that programs compile the code which keeps the handle only once.
+    /// Erases the call's type, so that code which stores the handle is compiled once, and not for each type of call.
     pub(crate) fn erased(self) -> AnyReply {
         AnyReply { to: self.to, deadline: self.deadline, refuse: Q::ROUTE.refuse }
     }
 
-    /// Ties the call to a user, as a driver does.
+    /// For tests: attaches the user who waits for the answer, as a driver does.
     #[cfg(all(test, feature = "replicated_log"))]
     pub(crate) fn awaited_by(self, waiter: Waiter) -> Self {
         Reply { waiter, ..self }
     }
 
-    /// Returns the caller's number of the call.
+    /// Returns the token with which the caller identifies the call.
     #[cfg(test)]
     pub(crate) fn number(&self) -> u64 {
         self.to.token.0
@@ -218,7 +218,7 @@ impl AnyReply {
 /// Answers a call of one type. `C` is the component.
 type Opener<C> = fn(&mut C, AnyCall, ReplyTo, Time, &mut Context<'_, C>);
 
-/// The target and the functions for one type of call.
+/// The dispatch table of one type of call: the component that answers it, and the functions that know its type.
 struct Route {
     to: Kind,
     component: &'static str,
@@ -374,7 +374,8 @@ where
 /// Models share components between threads. The lock makes that possible for closures that are
 /// not `Sync`; no thread ever waits for it.
 pub(super) struct OpenCalls<C: NetComponent> {
-    /// Indices of `slots`. A map with the closures would be compiled anew for each type of component.
+    /// The index in `slots` of each call's closure. A map that held the closures directly would be generic over the
+    /// component, and so be compiled again for each type of component.
     places: BTreeMap<Token, usize>,
     slots: Vec<Option<Mutex<Box<dyn Continuation<C>>>>>,
     free: Vec<usize>,
@@ -423,12 +424,13 @@ impl<C: NetComponent> Clone for OpenCalls<C> {
     }
 }
 
-/// The place where a user waits for an answer.
+/// State that is shared with a user who waits for an answer. It shows whether that user has given up.
 pub(super) trait Awaited: Send + Sync + RefUnwindSafe {
     fn is_abandoned(&self) -> bool;
 }
 
-/// Travels with a call. The default stands for a calling component, which waits until its deadline.
+/// Accompanies a call, and tells the answering component whether the caller has stopped waiting. The default is for
+/// calls from components: they wait until their deadline, so it never reports that the caller has gone.
 #[derive(Clone, Default)]
 pub(crate) struct Waiter(Option<Arc<dyn Awaited>>);
 
@@ -442,7 +444,7 @@ impl Waiter {
     }
 }
 
-/// Stands for a caller in another process. Its [`Waiter`]s have gone once it is dropped.
+/// Represents a caller in another process. Once this value is dropped, its [`Waiter`]s report that the caller has gone.
 #[derive(Default)]
 pub(crate) struct RemoteCaller(Arc<AtomicBool>);
 

@@ -41,15 +41,19 @@ impl ClusterClaim {
         other.cluster.is_some_and(|id| self.predecessors.contains(&id))
     }
 
-    /// Returns whether this cluster is a copy of `other` that must not disturb it.
+    /// Returns whether this cluster is a trial restore of `other`: it was made from the data of `other`, but the
+    /// operator has declared no predecessor lost. Such a copy must not disturb the original.
     pub(crate) fn is_trial_of(&self, other: &ClusterClaim) -> bool {
         self.succeeds(other) && self.replaces.is_none()
     }
 
-    /// Returns whether this node keeps a connection that it has opened to a seed node or a learned address. The
-    /// address may have a new owner, and a node without a cluster enters the first one that it meets.
+    /// Decides whether this node keeps a connection that it has opened to a seed node or a learned address, where
+    /// `node` has answered with the claim `theirs`. The address may by now belong to a node of another cluster, and a
+    /// node without a cluster enters the first one that it meets. So a member of a cluster keeps the connection only to
+    /// a node of the same cluster, or to a known member that has no cluster yet.
     pub(crate) fn links_with(&self, node: NodeId, theirs: &ClusterClaim) -> bool {
-        // A lone node that is sent to another cluster must meet it, so that it stops serving its own data.
+        // A single-node cluster is an exception. If it is given the address of another cluster, it must connect, so
+        // that it notices that cluster and stops serving its own data.
         self.cluster.is_none()
             || self.is_alone
             || self.cluster == theirs.cluster
@@ -57,7 +61,8 @@ impl ClusterClaim {
     }
 }
 
-/// A handshake has shown a node of another cluster. It repeats with each attempt to connect.
+/// The event that a handshake has revealed a node of another cluster. It is published again with each attempt to
+/// connect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ClusterMet {
@@ -72,7 +77,8 @@ impl Event for ClusterMet {
     const NAME: &'static str = "cluster_met";
 }
 
-/// A peer keeps refusing this node, because another process runs with its id. The text is the refusal.
+/// The event that a peer keeps refusing this node, because another process runs with this node's id. The text is the
+/// peer's refusal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct RunsTwice(pub(crate) String);
 

@@ -18,13 +18,13 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Characters of a message that a transcript shows.
+/// Maximum number of characters of a message that a transcript of the simulator shows.
 const SHOWN_MAX: usize = 160;
 
 /// Maximum size of a sent message with its length prefix: the largest block of a link. Outboxes discard larger ones.
 pub(crate) const SENT_BYTES_MAX: u64 = 16 << 20;
-/// Maximum size of a requested message: the user's largest message with its envelope. The rest of a block is for
-/// the delivery's header, and for earlier messages of the batch.
+/// Maximum size of a message for `Context::request`: the user's largest message with its envelope. The rest of a link's
+/// block is reserved for the delivery's header, and for earlier messages of the batch.
 const REQUESTED_BYTES_MAX: u64 = SENT_BYTES_MAX - (64 << 10) + 1 + Envelope::BYTES as u64;
 /// Capacity that the buffer for requests keeps between two requests.
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
@@ -50,7 +50,7 @@ pub(super) struct ContextState<C: NetComponent> {
     pub(super) next_stream: u64,
     pub(super) requested: BTreeMap<(Kind, Target), u64>,
     pub(super) waiting: OpenCalls<C>,
-    /// The peer whose end is the current input.
+    /// While the component handles a `PeerChange::Ended`, the peer that this change has removed from the members.
     pub(super) ended: Option<Peer>,
     pub(super) rng: fastrand::Rng,
     /// Holds a request until its size is known. Empty between two requests.
@@ -138,7 +138,8 @@ impl<'a, C: NetComponent> Context<'a, C> {
 
     /// Sends a message with a body, as [`Context::send`].
     pub fn send_with(&mut self, to: To, lane: Lane, head: &C::Message, body: &[u8]) -> u64 {
-        // A constant condition also spares the compiler the code of the trial.
+        // `check_head` decodes the message as a test. The condition is `const`, so that this code is not even compiled
+        // for components that skip the test.
         if const { !C::HAS_PINNED_MESSAGES }
             && let Err(why) = check_head(head)
         {

@@ -5,8 +5,8 @@ use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
-/// Holds one value of each type. A service that runs users' code keeps their clients here, and so needs no type
-/// parameter for them. Clones share the values.
+/// A map from types to values, with at most one value of each type. A service that runs users' code stores the users'
+/// dependencies here, such as database clients, and so needs no type parameter for them. Clones share the values.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Dependencies(Vec<(&'static str, Arc<dyn Any + Send + Sync>)>);
@@ -24,13 +24,13 @@ impl Dependencies {
     }
 }
 
-/// Lists the types. The values may hold passwords.
+/// Shows only the types, because the values may hold passwords.
 impl fmt::Debug for Dependencies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.0.iter().map(|(name, _)| name)).finish()
     }
 }
 
-// All threads share the values, so each one must already survive the panic of another.
+// The values are `Sync` and shared by all threads, so they must already stay usable after one thread has panicked.
 impl UnwindSafe for Dependencies {}
 impl RefUnwindSafe for Dependencies {}

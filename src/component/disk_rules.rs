@@ -16,24 +16,27 @@ pub(crate) const RESERVED: char = '~';
 /// A suffix of the old name that turns a [`DiskOp::Rename`] into a hard link. [`DiskOp`] is public and exhaustive, so
 /// it cannot get a variant for that. The next two suffixes exist for the same reason.
 const KEPT: &str = "/kept~";
-/// Ends the name of a [`DiskOp::Read`] that avoids the page cache.
+/// A suffix of the file name that makes a [`DiskOp::Read`] bypass the page cache.
 const UNCACHED: &str = "/uncached~";
-/// Ends the name of a [`DiskOp::WriteAt`] that happens only if the operations before it have succeeded (a
-/// *confirmation*). The name has the form `file/count-confirmed~`.
+/// A suffix of the file name that turns a [`DiskOp::WriteAt`] into a *confirmation*: a conditional write that happens
+/// only if the last `count` operations have succeeded. The name has the form `file/count-confirmed~`.
 const CONFIRMS: &str = "-confirmed~";
 
-/// Counts how many of a directory's last operations have succeeded, and so decides about confirmations.
+/// The number of consecutive successful operations in a component's directory, up to the latest one. It decides whether
+/// a confirmation is written or skipped.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Successes(usize);
 
 impl Successes {
-    /// Passes `op` to `perform`, unless it would confirm an operation that has failed.
+    /// Passes `op` to `perform`, and counts the result. A confirmation that covers a failed operation is skipped, and
+    /// returns `Ok`.
     pub(crate) fn perform(
         &mut self,
         op: DiskOp,
         perform: impl FnOnce(DiskOp) -> io::Result<DiskDone>,
     ) -> io::Result<DiskDone> {
-        // A file that could not be allocated grows with its writes.
+        // A failed preallocation is harmless, because the file then grows with its writes. So it does not reset the
+        // count.
         let may_fail = matches!(op, DiskOp::Allocate { .. });
         let result = match (op.as_confirmation().map(|(file, count)| (file.len(), count)), op) {
             (Some((_, count)), _) if count > self.0 => return Ok(DiskDone::Ok),
@@ -60,8 +63,8 @@ impl DiskOp {
     /// Maximum file size in bytes.
     pub const FILE_BYTES_MAX: u64 = 1 << 40;
 
-    /// Returns the operation that gives the file `from` a second name, which must be free. The name is durable once its
-    /// directory is synced.
+    /// Returns the operation that creates the hard link `to` for the file `from`. The name `to` must not exist yet. It
+    /// is durable once its directory is synced.
     #[cfg(feature = "ring")]
     pub(crate) fn link(from: &str, to: String) -> Self {
         DiskOp::Rename { from: format!("{from}{KEPT}"), to }
@@ -93,8 +96,8 @@ impl DiskOp {
         Some((file, count.parse().ok()?))
     }
 
-    /// Returns a read of what the device stores. The page cache would hide its damage until the machine restarts.
-    /// The reads of a file must begin at offset 0.
+    /// Returns a read that bypasses the page cache, which would hide damage on the device until the machine restarts.
+    /// The driver drops the file's cached pages only for a read at offset 0, so the reads of a file must begin there.
     #[cfg(feature = "replicated_log")]
     pub(crate) fn read_uncached(name: &str, offset: u64, bytes: u64) -> Self {
         DiskOp::Read { name: format!("{name}{UNCACHED}"), offset, bytes }
@@ -152,7 +155,8 @@ fn check_length(bytes: u64) -> io::Result<()> {
     if bytes <= DiskOp::FILE_BYTES_MAX { Ok(()) } else { Err(ErrorKind::FileTooLarge.into()) }
 }
 
-/// Returns whether a read has failed because of the file's bytes, and not for lack of permission, memory or descriptors.
+/// Returns whether a read has failed because the stored data is damaged (`EIO`), and not for lack of permission, memory
+/// or file descriptors.
 #[cfg(feature = "replicated_log")]
 pub(crate) fn is_damage(error: &io::Error) -> bool {
     const EIO: i32 = 5;

@@ -89,8 +89,9 @@ pub enum DiskOp {
     },
     /// Sets the file's length. A growing file is extended with zeros. Not durable.
     ///
-    /// The zeros have their space if the file system can preallocate. The name `ballast` is for a file that holds room
-    /// back: it occupies its length on any file system, and its content is unspecified.
+    /// Disk space for the zeros is reserved if the file system supports preallocation. A file named `ballast` is
+    /// special: it serves to reserve space, so it occupies its whole length on any file system, and its content is
+    /// unspecified.
     Allocate {
         /// Path of the file, relative to the component's directory.
         name: String,
@@ -214,8 +215,8 @@ pub trait Outbox {
     fn exclude(&mut self, incarnation: Incarnation);
     /// Returns when data from this incarnation was last received. Link acknowledgements do not count.
     fn last_heard(&self, incarnation: Incarnation) -> Option<Time>;
-    /// Performs the effects so far now, because the component is about to work for long. Drivers in which work takes no
-    /// time ignore it.
+    /// Performs the pending effects at once, so that they do not wait for long work that the component is about to
+    /// begin. Drivers in which work takes no time ignore the call.
     #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log works for long"))]
     fn perform_effects(&mut self) {}
     /// Returns the wall clock in milliseconds since 1970. Virtual time begins in 1970.
@@ -223,13 +224,15 @@ pub trait Outbox {
     fn wall_ms(&self, now: Time) -> u64 {
         now.0 / 1_000_000
     }
-    /// Sets what this node's handshakes say about its cluster. Drivers without handshakes ignore it.
+    /// Sets the claim about this node's cluster that its handshakes carry. Drivers without handshakes ignore the call.
     #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log needs it"))]
     fn announce(&mut self, _: &super::ClusterClaim) {}
-    /// Passes on what a peer has said about its cluster after its handshake. Drivers without handshakes ignore it.
+    /// Tells the driver about a claim that `peer` has made after its handshake. Drivers without handshakes ignore the
+    /// call.
     #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log needs it"))]
     fn note_claim(&mut self, _peer: Incarnation, _: &super::ClusterClaim) {}
-    /// Restarts the node with a higher number than that of `earlier`. Drivers that take no numbers from a clock ignore it.
+    /// Restarts the node with an incarnation number above that of `earlier`. This is needed if the number comes from a
+    /// clock that has gone back since that earlier run. Drivers that take no numbers from a clock ignore the call.
     #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log needs it"))]
     fn restart_above(&mut self, _earlier: Incarnation) {}
     /// Shows the message that is sent next, for transcripts of the simulator. Other drivers ignore it.
@@ -245,7 +248,7 @@ pub trait Outbox {
 /// An effect as a value.
 #[cfg(feature = "lab")]
 pub enum ComponentEffect {
-    /// See [`Outbox::send`]; the message is one item's content.
+    /// See [`Outbox::send`]. `message` is one encoded message, without the length prefix that it has in a block.
     Send {
         /// The receivers.
         to: To,

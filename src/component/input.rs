@@ -88,7 +88,7 @@ pub struct Timestamps {
 pub struct DeliveredBatch {
     /// The first message's id; the others differ in `index`.
     pub id: MessageId,
-    /// The delivery component, to which consumption is reported.
+    /// The delivery component that carried the batch. It gets an `Input::Consumed` once the batch is handled.
     pub via: Kind,
     /// Logical times of the broadcast.
     pub stamp: Timestamps,
@@ -278,7 +278,7 @@ pub enum Input<'a, C: NetComponent> {
         /// The stream event.
         input: StreamInput,
     },
-    /// An incarnation of a peer has connected or ended.
+    /// An incarnation of a peer has become known, has connected or disconnected, or has ended.
     Peer(&'a PeerChange),
     /// A peer's link acknowledged bytes that this component sent. Needs `wants_credit` in the manifest.
     Credit {
@@ -289,7 +289,7 @@ pub enum Input<'a, C: NetComponent> {
     },
     /// A component above has handled delivered batches of this many bytes.
     Consumed {
-        /// The channel.
+        /// The component that has handled the batches. Its kind names the channel of their broadcasts.
         channel: Kind,
         /// Number of bytes handled. It is 0 if that component only shows that it is still working.
         bytes: u64,

@@ -93,7 +93,8 @@ impl Manifest {
         Kind::of(self.name)
     }
 
-    /// Returns the events that a driver passes to the component. The table of members always needs the suspicions.
+    /// Returns the event types that a driver passes to the component's adapter: the subscribed ones, and always
+    /// `Suspicion`, which the adapter needs to keep its table of members up to date.
     pub(crate) fn events(&self) -> Vec<EventType> {
         let suspicion = EventType::of::<super::members::Suspicion>();
         self.subscribes.iter().copied().filter(|event| *event != suspicion).chain([suspicion]).collect()

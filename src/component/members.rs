@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A log with more members is a crowd.
+/// A cluster whose replicated log has more members than this is a *crowd*: its non-voters reduce their idle traffic.
 pub(crate) const SMALL_CLUSTER_MAX: usize = 16;
-/// The time between two heartbeats of two members of a crowd that have no vote.
+/// The heartbeat interval between two non-voters in a crowd.
 pub(crate) const SLOW_HEARTBEAT: Duration = Duration::from_secs(5);
 
 /// The role of a peer in the cluster.
@@ -151,7 +151,8 @@ impl Members {
         self.iter().filter(|peer| peer.role.may_vote()).map(|peer| peer.incarnation)
     }
 
-    /// Returns whether a change of a connection repeats the present state, or concerns an unknown peer.
+    /// Returns whether `change` is a `Connected` or `Disconnected` that has no effect, because the peer is in that
+    /// state already or is unknown.
     pub(crate) fn is_redundant(&self, change: &PeerChange) -> bool {
         match change {
             PeerChange::Connected(peer) => self.current(*peer).is_none_or(|peer| peer.connected),
@@ -160,7 +161,7 @@ impl Members {
         }
     }
 
-    /// Applies a change. Returns the last row of a peer that has ended.
+    /// Applies a change. If it ends a known peer, removes that peer from the table and returns it.
     pub(crate) fn apply(&mut self, change: &PeerChange) -> Option<Peer> {
         match *change {
             // A restarted component can receive this change twice: from `replay` and from its mailbox.
@@ -227,8 +228,8 @@ impl Crowd {
     }
 }
 
-/// The zones that nodes have named. The nodes of one zone may fail together, and a node without a zone counts as one of
-/// its own. The last event is retained.
+/// The zone (failure domain) of each node that has declared one. The nodes of one zone may fail together. A node
+/// without a zone counts as the only node of a separate zone. The last event is retained.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Zones(Arc<BTreeMap<NodeId, String>>);
 

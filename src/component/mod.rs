@@ -13,8 +13,9 @@
 //!   below    send v      ^ message                    the same component of peers
 //! ```
 //!
-//! A driver drains a component's mailbox and passes the inputs one by one. This is a *run* of inputs. The driver
-//! then calls [`NetComponent::flush`] once, and only then sends the blocks, so that messages are batched.
+//! A driver drains a component's mailbox and passes the inputs one by one. This is a *run* of inputs. The driver then
+//! calls [`NetComponent::flush`] once, and only then sends the component's messages. So the messages of one run are
+//! batched into *blocks*, the units that a link transmits.
 
 mod adapter;
 mod answer;
@@ -158,7 +159,9 @@ use serde::{Serialize, de::DeserializeOwned};
 pub trait NetComponent: Sized + Send + 'static {
     /// The component's name, unique in a node. Calls and messages find the component by this name.
     const NAME: &'static str;
-    /// Only for this crate, whose messages are plain types with pinned bytes: [`Context::send`] makes no trial decoding.
+    /// By default, [`Context::send`] decodes each message once as a test, to detect values that the encoding would
+    /// change. `true` skips that test. Only for the components of this crate, whose messages are plain types with an
+    /// encoding that tests pin.
     #[doc(hidden)]
     const HAS_PINNED_MESSAGES: bool = false;
 

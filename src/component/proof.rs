@@ -7,11 +7,12 @@ use serde::{Deserialize, Serialize};
 const SERVICE_CHARS_MAX: usize = 96;
 const TEXT_CHARS_MAX: usize = 400;
 
-/// An event that says whether a service works on this node. It counts for 5 s, so publish it about once a second.
+/// A health report: an event that says whether a service works on this node. It expires after 5 s, so publish it about
+/// once a second.
 ///
-/// From the first one on, `status` says "All is well" only while the service proves that it works. No node may stop
-/// while the proof of another node is missing, or if the service works only there. A node has up to 512 services.
-/// Their names are cut to 96 characters, and the other texts to 400.
+/// Once a service has published its first proof, `status` says "All is well" only while the service keeps proving that
+/// it works. A node is not reported as safe to stop while the proof of another node is missing, or if the service works
+/// only on that node. A node has up to 512 services. Their names are cut to 96 characters, and the other texts to 400.
 ///
 /// ```
 /// use nodewright::overview::Proof;
@@ -38,10 +39,10 @@ pub(crate) enum Finding {
 }
 
 impl Proof {
-    /// The name under which the replicated log gives its proofs.
+    /// The service name in the proofs of the replicated log.
     pub(crate) const LOG: &str = "log";
 
-    /// The service has just seen itself work.
+    /// Reports that the service has just verified that it works.
     pub fn works(service: &str) -> Self {
         Proof::new(service, Finding::Works, "", "")
     }
@@ -61,7 +62,8 @@ impl Proof {
         Proof::new(service, Finding::Unknown, "", "")
     }
 
-    /// With `true`, the other nodes can only pass the service's work on to this one. So this node may not stop.
+    /// Pass `true` if only this node does the service's work, and the other nodes merely forward requests to it. This
+    /// node is then not reported as safe to stop.
     #[must_use]
     pub fn needs_this_node(self, needs_node: bool) -> Self {
         Proof { needs_node, ..self }

@@ -187,8 +187,8 @@ impl Composition {
         ambiguous
     }
 
-    /// Returns the other components that provide one of `capabilities`. Skips the capabilities that the component
-    /// `at` provides itself.
+    /// Returns the components that provide one of `capabilities`, and so should start before the component with the
+    /// index `at`. Skips the capabilities that this component provides itself.
     fn below(&self, at: usize, capabilities: &[Capability]) -> BTreeMap<usize, Capability> {
         let of_others = capabilities.iter().copied().filter(|capability| !self.parts[at].provides(capability));
         of_others.flat_map(|capability| self.providers(capability).map(move |below| (below, capability))).collect()
@@ -485,7 +485,7 @@ pub enum WiringFault {
     },
 }
 
-/// `a, b and c`.
+/// Formats the items as `a, b and c`, or as `nothing` if there are none.
 fn listed<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
     let mut texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     match texts.pop() {

@@ -1,4 +1,4 @@
-//! The user's futures, as both drivers hold them.
+//! The user's tasks: the type in which both drivers store them, and the limit on their number.
 
 use crate::base::error::CallError;
 use std::pin::Pin;

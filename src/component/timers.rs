@@ -1,4 +1,4 @@
-//! The timers of one component that are set.
+//! The active timers of one component.
 
 use std::any::Any;
 

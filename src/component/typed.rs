@@ -1,8 +1,8 @@
-//! Gives the value behind a trait object its type back, for the one caller that knows the type.
+//! Downcasts of trait objects and of panic payloads.
 
 use std::any::Any;
 
-/// A supertrait for traits whose objects [`with_type`] can open.
+/// A supertrait for traits whose objects [`with_type`] can downcast.
 #[allow(unnameable_types, reason = "every type has it, so nobody needs to name it")]
 pub trait Typed: Any {}
 

@@ -92,9 +92,9 @@ pub(super) struct CallbackHost {
     began: Option<Instant>,
     /// Whether a peer changed since the last flush.
     peers_changed: bool,
-    /// The last published list.
+    /// The list of online nodes that was last published.
     online: Online,
-    /// The events for the next flush: at most one for each message of this run of inputs.
+    /// The `Undecodable` events that the next flush publishes: at most one for each message of this run of inputs.
     undecodable: Vec<Undecodable>,
 }
 
@@ -282,7 +282,8 @@ impl CallbackHost {
         }
     }
 
-    /// Sends the messages of callbacks in the simulator, where the node has no handle.
+    /// Sends the messages that callbacks have queued in the `NodeSender`. Used only in the simulator, where there is no
+    /// runtime through which the sender could send them itself.
     fn send_waiting(&self, cx: &mut Context<'_, Self>) {
         for Outgoing { to, message } in self.factory.shared.sender.take_waiting() {
             let to_one = |node| (self.factory.private, Target::Node(node));
@@ -387,7 +388,7 @@ struct CallbackCounts {
 struct BorrowedCallbacks {
     callbacks: BorrowedClosures<Callbacks>,
     panicked: u64,
-    /// A failed assertion in a simulated callback must fail the test.
+    /// True in the simulator. A panic is then passed on, because a failed assertion in a callback must fail the test.
     simulated: bool,
 }
 
@@ -505,7 +506,9 @@ impl Callbacks {
 
     fn typed(&mut self, batch: &Arc<MessageBatch>, index: u32, envelope: Envelope, body: &[u8]) -> CallbackOutcome {
         let (mut outcome, mut via) = (None, batch.delivery);
-        // The sender of a private message does not choose between the two best-effort deliveries.
+        // A private message travels by the FIFO best-effort delivery if the sender's node has it, and else by the
+        // unordered one. The user does not choose, so callbacks for either delivery may take the message. Those for the
+        // delivery that carried it are preferred.
         if batch.message_type == MessageType::PrivateMessage {
             let mut choices = via.into_iter().chain([Delivery::BestEffort, Delivery::BestEffortFifo]);
             let of = |via: Delivery| self.typed.iter().filter(move |it| it.0 == via);

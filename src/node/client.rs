@@ -25,7 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The named services of a cloud that write.
+/// The named services that write to the documents of a cloud (`service/cloud.rs`). The client numbers its calls to
+/// them.
 const ORDERED_SERVICES: [&str; 4] = ["CreateCollection", "DeleteCollection", "AddDocument", "DeleteDocument"];
 /// The parameter that orders such a write: `<session>:<number>`, in decimal. Nodes of version 0.3 ignore it.
 pub(crate) const SESSION: &str = "session";
@@ -51,7 +52,8 @@ pub struct NodeClient {
     at: usize,
     security: Security,
     link: Option<ClientLink>,
-    /// If the current host name resolves to several nodes: the connected one, and all of them.
+    /// Set if the current host name resolves to several nodes: the address of the connected node, and the addresses of
+    /// all.
     resolved: Option<(SocketAddr, Vec<SocketAddr>)>,
     /// The nodes that could not serve the present call.
     tried: Vec<SocketAddr>,
@@ -227,7 +229,8 @@ impl NodeClient {
             Ok((ReplyStatus::Done, answer)) => CallAttempt::Answered(Ok(answer)),
             Ok((ReplyStatus::NoHandler, _)) => CallAttempt::NotDone(texts::no_service(&node, name)),
             Ok((ReplyStatus::Busy, _)) => CallAttempt::NotDone(texts::node_busy(&node)),
-            // A removed node still accepts connections.
+            // A node that was removed from the cluster still accepts connections, but refuses the request. Try the next
+            // node.
             Ok((ReplyStatus::Refused(why), _)) if Cause::ReplicaDisabled.is_in(&why) => {
                 CallAttempt::NotDone(texts::refused_by(&node, name, &why))
             }
@@ -247,7 +250,7 @@ impl NodeClient {
 }
 
 fn new_session() -> (u64, u32) {
-    // The standard library keys its hashers with the system's randomness.
+    // `RandomState` is seeded with the system's randomness, so the hash of any value is a random session id.
     (RandomState::new().hash_one(()), 0)
 }
 

@@ -123,7 +123,8 @@ impl Node {
         components.extend(self.detectors.iter().map(|(config, call)| self.detector_component(*config, call)));
         components
             .extend(self.deliveries.iter().map(|(delivery, call)| self.delivery_component(*delivery, call, &clocks)));
-        // Simulator traces depend on this order of the components.
+        // The order in which the components are listed here does not decide their start order: `resolve` sorts them by
+        // their requirements and their names. Simulator traces depend on that start order.
         let mut assembly = Assembly::new(driver, &shared, &stats);
         self.parts.iter().for_each(|part| part.add_components(self, &mut assembly));
         let mut between = Vec::from_iter(self.election_component(&shared.leader));
@@ -165,7 +166,8 @@ impl Node {
         RequestedComponent::new(Factory::new(move || Broadcast::new(config.clone())), call)
     }
 
-    /// Corrects the memory limits in the plan: manifests do not know this node's window and budget.
+    /// Corrects the memory ceilings in the plan. A manifest states the ceiling for default settings, and does not know
+    /// this node's limits, such as `window_bytes`.
     fn correct_memory_ceilings(&self, plan: &mut Plan, clocks: &Clocks) {
         let peers = plan.peers;
         for component in &mut plan.components {

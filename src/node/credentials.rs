@@ -4,8 +4,9 @@
 //! `cluster backup`, prove that they have the *secret*. Either way leads to all data, so a node that demands one
 //! credential also demands the other. Such a node is *guarded*.
 //!
-//! A guarded node takes a credential that it was not given from its directory. A lone node makes it there. Nodes of one
-//! cluster need the same credentials, so a node that knows other nodes refuses to start instead.
+//! If a guarded node was not given a credential, it looks for one in its directory. If there is none, a node without
+//! peers generates it there. The nodes of one cluster need the same credentials, so a node that knows other nodes
+//! refuses to start instead.
 
 use super::builder::{Guard, Node, OwnToken, Secret};
 use crate::base::settings::Wrong;
@@ -44,7 +45,8 @@ impl Node {
         !self.is_guarded() && !self.serves_strangers()
     }
 
-    /// Returns whether the node stores the data of strangers. The users of this machine then count as strangers, too.
+    /// Returns whether the node stores the data of users who are not its operators (*strangers*), as a cloud does. It
+    /// then trusts the users of this machine no more than those.
     fn serves_strangers(&self) -> bool {
         self.parts.iter().any(|part| part.serves_strangers())
     }
@@ -74,10 +76,11 @@ impl Node {
         Ok((secret, token))
     }
 
-    /// Gives a guarded node the credentials that it lacks, and returns why that is impossible. Writes nothing:
-    /// [`Node::store_credentials`] does that once all checks have passed.
+    /// Finds or generates the credentials that a guarded node lacks, and returns a fault for each one that it cannot
+    /// provide. Writes nothing: [`Node::store_credentials`] does that once all checks have passed.
     pub(super) fn find_credentials(&mut self) -> Vec<WiringFault> {
-        // An earlier check may have made credentials, and the node may have got peers since then.
+        // An earlier `Node::check` may have generated credentials, which is allowed only for a node without peers.
+        // Peers may have been added since then, so discard those credentials and decide again.
         self.secret.take_if(|secret| matches!(secret, Secret::New(..)));
         self.own_token.take_if(|token| token.new_file.is_some());
         let mut faults = Vec::new();
@@ -110,7 +113,8 @@ impl Node {
         let is_local = || self.listen_text().to_socket_addrs().is_ok_and(|mut all| all.all(|it| it.ip().is_loopback()));
         match file {
             Some(file) => Ok(Secret::New(secret, file)),
-            // Nobody can learn this secret, so the node stays alone. That is enough to try the command.
+            // Without a directory, the secret stays in memory, so no other node can ever connect. That is enough for
+            // someone who only tries out the command `nodewright`.
             None if is_local() => Ok(Secret::Temporary(secret)),
             None => Err(fault(this_node, "it has no directory in which others could find a new one")),
         }
@@ -133,7 +137,9 @@ impl Node {
         }
         let missing = self.parts.iter().find_map(|part| part.missing_token());
         match others.filter(|_| makes_token) {
-            // A node that serves strangers, such as a cloud, is useful without clients that have a token. Others are not.
+            // This node cannot generate a token, because it has peers. That is an error, unless the node serves
+            // strangers, as a cloud does, and no part needs a token: such a node is useful even without clients that
+            // have one.
             Some(call) if missing.is_some() || !self.serves_strangers() => Err(fault(
                 call,
                 "clients need a token, and all nodes need the same one, so this node cannot make its own".into(),

@@ -40,9 +40,10 @@ pub struct NodeHandle {
 #[derive(Default)]
 struct Slot {
     driver: OnceLock<Driver>,
-    /// Tasks that were spawned before the start. `None` if no start can follow.
+    /// Tasks that were spawned before the node's start. `None` once the node has started or its builder was dropped,
+    /// and for the handles of `World::handle`.
     early: Mutex<Option<(TaskLimit, Vec<BoxedTask>)>>,
-    /// Set before the driver, and only for threads.
+    /// The Tokio runtime in whose context tasks run. It is set before `driver`, and never in the simulator.
     #[cfg(feature = "tokio")]
     tokio: OnceLock<TokioRuntime>,
 }
@@ -96,7 +97,7 @@ impl NodeHandle {
                 return answer;
             }
         }
-        // Dropping the receiver tells the component.
+        // Returning drops the receiver, which marks the call as abandoned for the component.
         Err(CallError::PeerGone("the client".into()))
     }
 
@@ -184,7 +185,8 @@ impl NodeHandle {
     /// The node has stopped, or has 65,536 tasks. The future is dropped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Result<(), CallError> {
         let task: BoxedTask = Box::pin(task);
-        // The lock orders this task with the start, which takes the early tasks.
+        // The node's start takes the early tasks under the same lock. So this task is either queued in time, or finds
+        // the driver already set.
         let mut early = self.slot.early.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((limit, tasks)) = early.as_mut().filter(|(limit, _)| limit.has_room()) {
             tasks.push(limit.admit(task)?);
@@ -322,7 +324,8 @@ impl HandleBinding {
         self.bind(Driver::Threads(caller));
     }
 
-    /// Lets the first world that gets `stack` bind the handles.
+    /// Attaches this binding to `stack`. The first simulated world to which the stack is added becomes the driver of
+    /// the handles.
     pub(super) fn attach_to(self, mut stack: ComponentStack) -> ComponentStack {
         stack.attach(PortWanted(Box::new(move |port| self.bind(Driver::Simulated(port)))));
         stack
@@ -344,7 +347,8 @@ impl HandleBinding {
 }
 
 impl Drop for HandleBinding {
-    /// The tasks of a node that never started may hold its handle, and so keep themselves alive.
+    /// Drops the tasks of a node that never started. They may hold the node's handle, which in turn holds them, so they
+    /// would otherwise never be freed.
     fn drop(&mut self) {
         drop(self.take_early());
     }

@@ -54,8 +54,8 @@ impl LogFiles {
 }
 
 impl FileFacts for LogFiles {
-    /// The log detects a copied directory by this time: a move within one file system keeps it, and Linux lets no
-    /// program set it.
+    /// Returns the file's creation time, by which the log detects a copied directory. A copy gets a new time, because
+    /// Linux lets no program set it, while a move within one file system keeps the time.
     fn created(&self, name: &str) -> Option<u64> {
         let created = fs::metadata(self.0.join(name)).and_then(|file| file.created()).ok()?;
         u64::try_from(created.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()

@@ -31,7 +31,7 @@ pub(super) struct LogPart {
     /// Whether something depends on this replica's data, so that the node must not drop it to join another cluster.
     is_shared: bool,
     may_change_cluster: bool,
-    /// The call that added the balancer.
+    /// The builder call that added the balancer of the log's leader.
     balancer: Option<String>,
     cluster: Option<u64>,
     zone: Option<String>,
@@ -125,7 +125,8 @@ impl Node {
         self
     }
 
-    /// Returns the host of this node's address, or the machine's name if each machine has that address.
+    /// Returns the default zone: the host of this node's address. A wildcard or loopback address is the same on every
+    /// machine, so the machine's host name is used then.
     #[cfg(feature = "replicated_log")]
     fn host(&self) -> String {
         let address = self.advertise.as_deref().or(self.listen.as_deref()).unwrap_or_default();
@@ -137,7 +138,7 @@ impl Node {
         }
     }
 
-    /// Lets the log know no cluster level above `level`, for tests.
+    /// For tests: makes the log behave like a release that knows no cluster level above `level`.
     #[cfg(all(feature = "lab", feature = "replicated_log"))]
     pub fn highest_level(&mut self, level: u8) -> &mut Self {
         self.parts.log.highest_level = Some(level);
@@ -284,8 +285,9 @@ impl Part for LogPart {
     #[cfg(feature = "replicated_log")]
     fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
         let Some(call) = &self.call else { return };
-        // A node with an empty or copied directory waits a moment, in case an existing cluster is looking for it. That can
-        // happen only at a fixed port. A node without a secret is a local experiment, and bootstraps at once.
+        // An existing cluster may be trying to reach this node at its old address. So a node with an empty directory
+        // (`claim_wait`) or a copied one (`copy_wait`) waits a moment before it acts. A cluster can find the node only
+        // at a fixed port. A node without a secret is a local experiment, and bootstraps an empty directory at once.
         let has_fixed_port = node.listen.as_ref().map_or(node.port != 0, |address| !address.ends_with(":0"));
         let may_be_missed = has_fixed_port && node.secret.is_some() && assembly.driver() == Driver::Threads;
         let dir: Option<PathBuf> = node.dir.clone().filter(|_| assembly.driver() == Driver::Threads);

@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Commands for each call of the [`Setup`].
+/// Number of commands that are drawn for each of the `calls` of the [`Setup`].
 const COMMANDS_PER_CALL: usize = 4;
 /// The log takes a snapshot after so many bytes, so that each world restores and transfers snapshots.
 const SNAPSHOT_BYTES: u64 = 2000;
@@ -31,7 +31,8 @@ const SETTLING_SECONDS: u32 = 120;
 
 /// Prepares a check of the machine that `initial` returns, under random faults of the [simulator](crate::sim).
 ///
-/// `command` draws a random command. Let it choose among few names and small numbers, so that commands meet.
+/// `command` draws a random command. Let it choose among few names and small numbers, so that commands often touch the
+/// same data.
 ///
 /// ```
 /// use nodewright::machine::{self, Applied, StateMachine};

@@ -21,7 +21,8 @@ const NAME_BYTES_MAX: usize = 64;
 #[derive(Default)]
 pub(super) struct MachinesPart {
     types: MachineTypes,
-    /// The builder call that is adding machines now, unless that is [`CALL`].
+    /// While `Node::as_call` runs, the builder call that errors name for the added machines. `None` stands for
+    /// [`CALL`].
     call: Option<&'static str>,
     /// The call that has added the first machine.
     first_call: Option<&'static str>,
@@ -162,8 +163,9 @@ impl<M: StateMachine> MachineHandle<M> {
     /// A repeated call returns no output above 1 MiB.
     ///
     /// # Errors
-    /// As [`MachineHandle::propose`]. Another command with a used key is not applied, and gives [`CallError::Failed`]:
-    /// it may be the first command in the form of another version of its type.
+    /// As [`MachineHandle::propose`]. If the key was already used for a different command, this command is not applied.
+    /// The error is then [`CallError::Failed`] and not a refusal, because the earlier command may be this same one,
+    /// encoded by another version of its type.
     pub fn propose_with_key(
         &self,
         key: IdempotencyKey,

@@ -24,7 +24,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of changes in one answer.
 const CHANGES_MAX: u32 = 1000;
 
-/// Timeout of each call in a wait without an end.
+/// A call needs a timeout, so an unlimited wait is a loop of calls with this timeout.
 const LONG_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// Pause before such a call is repeated.
@@ -371,8 +371,9 @@ impl MapHandle {
         }
     }
 
-    /// Returns the lease that `call` asks for. It is created before the call is sent: if the caller gives up, dropping the
-    /// lease withdraws the request, so a lease that is granted late is not held by nobody.
+    /// Returns the handle of the lease that `call` asks for. The handle is created before the call is sent: if the
+    /// caller gives up, dropping the handle withdraws the request. So a lease that is granted late does not stay
+    /// without an owner.
     fn expected(&self, call: &AcquireLease) -> Lease {
         Lease { node: self.node.clone(), guard: Arc::new(ReleaseOnDrop(call.lease())) }
     }
@@ -538,7 +539,7 @@ impl fmt::Debug for Lease {
     }
 }
 
-/// Gives a lease up without a call, so that a drop never blocks.
+/// Gives a lease up when it is dropped. It makes no call to the component, so that the drop never blocks.
 struct ReleaseOnDrop(HeldLease);
 
 impl Drop for ReleaseOnDrop {

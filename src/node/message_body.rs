@@ -8,8 +8,8 @@
 //! value...  hash:u32  marker:u32      little endian; marker = hash ^ the value's length ^ MAGIC
 //! ```
 //!
-//! Version 0.3.0 ignores bytes after a value, and sends none. Its messages can stay in a replicated log, so the marker
-//! tells whether a hash is there.
+//! Version 0.3.0 sends no hash, and ignores any bytes after a value. Its messages can stay in a replicated log, so a
+//! receiver must read both forms. The marker tells it whether a hash is present.
 
 use super::error::SendError;
 use crate::base::encoding::{Encoding, Refusal, from_compact, hash_positions};
@@ -130,7 +130,8 @@ pub(super) fn decode<T: MessageBody>(body: &[u8]) -> Result<T, String> {
     }
 }
 
-/// Larger than any length, so that a value that ends in zeros has no valid marker.
+/// Mixed into the marker, so that a body without a hash that ends in zeros is not mistaken for one with a hash. With a
+/// hash of 0, the marker is 0 only if the length equals this constant, which is larger than any length.
 const MAGIC: u32 = u32::from_le_bytes(*b"type");
 
 fn layout_hash<T: Serialize>(value: &T) -> Option<u32> {

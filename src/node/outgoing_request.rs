@@ -48,7 +48,8 @@ impl From<NodeRef<'_>> for Addressee {
     }
 }
 
-/// Encodes a request. It names its answer `R`, so that a handler with another answer refuses it before it runs.
+/// Encodes a request. The request names the expected answer type `R`, so that it is refused before the handler runs if
+/// that handler answers with another type.
 pub(super) fn typed_request<Q: MessageBody, R: MessageBody>(
     to: NodeRef<'_>,
     request: &Q,
@@ -93,8 +94,8 @@ impl<R> fmt::Debug for RequestFuture<R> {
 impl NodeHandle {
     /// Sends a typed request and blocks until the answer arrives, as [`Running::request`](crate::Running::request).
     ///
-    /// A blocked caller whose answers usually come within 0.2 ms stays awake for them. That saves the time to wake its
-    /// thread, and costs processor time.
+    /// If answers usually arrive within 0.2 ms, the caller busy-waits for them instead of sleeping. That saves the time
+    /// to wake its thread, and costs processor time.
     ///
     /// # Errors
     /// As [`Running::request`](crate::Running::request) and [`NodeHandle::call`].

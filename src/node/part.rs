@@ -74,7 +74,8 @@ pub(crate) trait Part: Send + Sync {
         None
     }
 
-    /// Returns whether the part stores the data of strangers. The node then trusts no client for being on this machine.
+    /// Returns whether the part stores the data of users who are not the node's operators. The node then does not trust
+    /// a client merely because it runs on this machine.
     fn serves_strangers(&self) -> bool {
         false
     }
@@ -146,8 +147,10 @@ pub(crate) trait Part: Send + Sync {
 
 /// Names a part, and fixes its position among the parts of a node, whatever the order of the builder calls.
 ///
-/// The position decides the order of components and of reported mistakes. Simulator traces depend on the order of
-/// components, so an existing part keeps its place. A service picks a number between those of the constants below.
+/// The position decides the order in which the node calls its parts, and so the order of reported mistakes. It does not
+/// decide the start order of the components, on which simulator traces depend: the resolver sorts them by their
+/// requirements and their names. An existing part keeps its place. A service picks a number between those of the
+/// constants below.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct PartId {
     position: u8,
@@ -257,17 +260,17 @@ impl<'a> Assembly<'a> {
         self.stats
     }
 
-    /// Adds a component before the election, the clocks and the user's components.
+    /// Adds a component. The list for the resolver has it before the election, the clocks and the user's components.
     pub(crate) fn add(&mut self, factory: Factory, call: &str) {
         self.services.push(RequestedComponent::new(factory, call));
     }
 
-    /// Adds a component after all others.
+    /// Adds a component at the end of the list for the resolver.
     pub(crate) fn add_last(&mut self, component: RequestedComponent) {
         self.last.push(component);
     }
 
-    /// Returns all components, with `between` in its place.
+    /// Returns the components of `add`, then `between`, and then those of `add_last`.
     pub(super) fn around(self, between: Vec<RequestedComponent>) -> impl Iterator<Item = RequestedComponent> + use<> {
         self.services.into_iter().chain(between).chain(self.last)
     }

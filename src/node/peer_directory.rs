@@ -11,8 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// This node's current list of online nodes. Published at the start and after each change; late
 /// subscribers receive the last list.
 ///
-/// A node is online if it is connected and the failure detector does not suspect it. The list contains this node, but no
-/// clients. Two nodes can see different lists for a while.
+/// A node is online from its first connection until its incarnation ends, except while the failure detector suspects
+/// it. A closed connection alone does not take it off the list. The list contains this node, but no clients. Two nodes
+/// can see different lists for a while.
 ///
 /// ```no_run
 /// use nodewright::{Node, Online};
@@ -57,7 +58,7 @@ impl fmt::Display for Online {
     }
 }
 
-/// Number of peers at which ended incarnations of non-voters are removed from the directory.
+/// Once the directory holds this many ended peers, it forgets those that were not voters.
 const PEERS_MAX: usize = 4096;
 
 /// The peers of a node. The `app` component writes, the user's threads read.
@@ -76,8 +77,8 @@ struct DirectoryState {
     ended: BTreeMap<NodeId, Peer>,
     /// This node, which is the origin of its own messages.
     me: Option<(NodeId, Arc<str>)>,
-    /// Names of all peers since the start of the process. A message can arrive before
-    /// its origin is connected, or after its origin has left.
+    /// Names of the peers since the start of the process, because a message can arrive before its origin is connected,
+    /// or after its origin has left. At `2 * PEERS_MAX` names, only those of `members` and `ended` are kept.
     names: BTreeMap<NodeId, Arc<str>>,
 }
 

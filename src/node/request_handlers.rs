@@ -90,8 +90,8 @@ impl<R: MessageBody> Ask<R> {
     }
 }
 
-// The component `request` runs on the threads of the links, and restarts the node if it fails. So the user's
-// `Deserialize` runs in `services`.
+// Decoding the answer runs the user's `Deserialize`, which may be slow or panic. The component `request` runs on the
+// threads of the links, and restarts the node if it fails. So `Ask` goes to `services`, which decodes the answer.
 impl<R: MessageBody + Send + 'static> Call for Ask<R> {
     type To = Services;
     type Reply = R;
@@ -168,8 +168,9 @@ pub struct Services {
     panicked: u64,
 }
 
-/// One thread collects local statistics, and one collects cluster-wide statistics. With a single thread, two nodes
-/// that collect cluster-wide statistics at the same time would block each other.
+/// Threads for statistics jobs. A job for cluster-wide statistics waits for the local statistics of the other nodes.
+/// With a single thread, two nodes that collect cluster-wide statistics at the same time would block each other. Health
+/// checks share these threads.
 const STATISTICS_THREADS: usize = 2;
 
 impl Services {
@@ -315,11 +316,12 @@ impl Answers<Deferred> for Services {
 
 /// Returns the function that brings the answer for `ticket` to the component.
 fn respond_to(ticket: u64, node: NodeHandle) -> Respond {
-    /// Nobody waits for the call, and the component handles it even if it is late.
+    /// The value hardly matters: nobody waits for this call, and the component handles it even after its deadline.
     const TIMEOUT: Duration = Duration::from_secs(60);
     Box::new(move |reply| {
         let deferred = Deferred { ticket, reply };
-        // A request can arrive just before the start has reached the handle. Tasks wait for that moment.
+        // While the node starts, a request can arrive before `node` is bound to the runtime, and the call then fails
+        // with `NotReady`. A task that is spawned now begins only after that binding, so repeat the call in a task.
         if node.call_later(deferred.clone(), TIMEOUT).try_take() == Some(Err(CallError::NotReady)) {
             let call = node.call_async(deferred, TIMEOUT);
             let _ = node.spawn(async { drop(call.await) }); // fails only if the node has stopped

@@ -44,7 +44,8 @@ use std::time::Duration;
 /// | [`node_handle`](Running::node_handle), and all functions whose name ends in `_async` | never |
 /// | [`stop`](Running::stop), [`join`](Running::join) | until the node has ended |
 ///
-/// In a callback or a [task](NodeHandle::spawn), functions that would have to wait return an error instead.
+/// In a callback, functions that would have to wait return an error instead. In a [task](NodeHandle::spawn), blocking
+/// calls are refused too, but a send into a full window and the wait for a receipt do block, and hold up all tasks.
 ///
 /// Asynchronous programs use the `_async` forms, and wait for [receipts](crate::node::Receipt),
 /// [events](EventStream::into_stream) and changes of documents with `.await`. A blocking function without one, such
@@ -452,7 +453,7 @@ pub(super) struct StartedNode {
 #[cfg(feature = "pages")]
 #[derive(Default)]
 pub(super) struct WebServers {
-    /// The page with its address, on either of the two servers.
+    /// The page and its address. Either `page` or `service` serves it.
     pub(super) site: Option<(Arc<Site>, SocketAddr)>,
     pub(super) is_tls: bool,
     pub(super) page: Option<PageServer>,

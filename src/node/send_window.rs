@@ -25,8 +25,8 @@ use std::time::{Duration, Instant};
 pub enum DeliveryStage {
     /// The delivery's guarantee is met for the message.
     Delivered,
-    /// All live nodes have the message. With best effort, only those count that this node has met. In total order, a
-    /// majority has synced it, and the other nodes get it from the log.
+    /// All live nodes have the message. With best effort, this covers only the nodes that have connected to this node.
+    /// In total order, it means that a majority has synced the message, and the other nodes get it from the log.
     Stable,
 }
 
@@ -49,7 +49,7 @@ const CALLBACK_RESERVE_BYTES: u64 = 12 << 20;
 struct SendWindow {
     requested: u64,
     requested_bytes: u64,
-    /// The threads that wait for room, by the numbers of their waits.
+    /// The threads that wait for room, each by its number from `WindowState::next_wait`. The first has waited longest.
     senders: BTreeSet<u64>,
     progress: Option<Progress>,
     failed: VecDeque<FailedRange>,
@@ -81,7 +81,7 @@ impl WindowWaiter {
 }
 
 impl WindowWaiters {
-    /// Removes the waiting callers whose outcome is reached, and returns them.
+    /// Removes and returns the callers that wait for the stage `outcome` of a request with a number up to `through`.
     fn settled(&mut self, outcome: DeliveryStage, through: u64) -> Vec<WindowWaiter> {
         self.0
             .extract_if((outcome, 0, 0)..=(outcome, through, u64::MAX), |_, _| true)
@@ -342,8 +342,9 @@ impl SendWindows {
                         let in_callback = IN_CALLBACK.get();
                         return Err(SendError::WindowFull { via, outstanding, window, in_callback });
                     }
-                    // Smaller messages and callbacks can keep the window full for ever. So the thread that has waited
-                    // longest does not count later messages, and may exceed the window by its one batch.
+                    // Smaller messages and callbacks could keep the window full for ever, and starve a large batch. So
+                    // the thread that has waited longest ignores the bytes that others reserve from now on. Its one
+                    // batch may therefore exceed the window.
                     counts.senders.insert(wait);
                     if counts.senders.first() == Some(&wait) {
                         requested_before = requested_before.min(counts.requested_bytes);

@@ -38,7 +38,8 @@ const _: () = assert!(SENT_BYTES_MAX == BLOCK_BYTES_MAX as u64);
 /// The name of the component that runs the callbacks. The user's messages travel on its channel.
 pub const NAME: &str = "app";
 
-/// Maximum number of messages queued before the node starts.
+/// Maximum number of messages that a `NodeSender` queues: before the node starts, or in the simulator between two
+/// flushes.
 const WAITING_MAX: usize = 1024;
 
 /// Size in bytes at which a batch is sent.
@@ -211,7 +212,8 @@ impl NodeSender {
         }
     }
 
-    /// Refuses all later messages. Drops the path, whose runtime holds this sender, to break the reference cycle.
+    /// Refuses all later messages. Also drops the `SendPath`: it holds the runtime, which holds this sender, so the
+    /// three form a reference cycle.
     pub(super) fn stopped(&self) {
         let before = std::mem::replace(&mut *self.state(), SenderState::Stopped);
         drop(before); // after the lock: the path may be the last one
@@ -246,7 +248,8 @@ impl Publisher {
     /// Appends a message. If the batch is then full, sends the batch, and blocks while the send window is full.
     ///
     /// # Errors
-    /// This message, and the batch that it would have filled, were not sent.
+    /// This message was not sent. If it is too large, the earlier messages stay buffered. If the full batch could not
+    /// be sent, they are discarded too.
     #[inline]
     pub fn push(&mut self, body: &[u8]) -> Result<(), SendError> {
         append(&mut self.builder, Content::Bytes(body), self.route.is_private())?;
@@ -465,7 +468,7 @@ impl std::fmt::Debug for ReceiptFuture {
 }
 
 enum SenderState {
-    /// The node has no handle: it has not started yet, or it is simulated.
+    /// There is no runtime to send through: the node has not started yet, or it is simulated.
     Waiting(Vec<Outgoing>),
     Started(Arc<SendPath>),
     Stopped,
@@ -477,7 +480,7 @@ impl Default for SenderState {
     }
 }
 
-/// A message that waits for the node's start.
+/// A message that waits for the node's start, or in the simulator for the next flush of the component `app`.
 pub(super) struct Outgoing {
     pub(super) to: Recipient,
     /// The message in wire format.

@@ -52,7 +52,8 @@ impl Node {
         let CheckedSettings { composed, listen, advertise, security } = self.checked(DirectoryAccess::Write)?;
         let servers = self.parts.iter().filter_map(|part| part.bind(&self).transpose()).collect::<Result<_, _>>();
         let servers = servers.map_err(|faults| WiringReport { node: self.name.clone(), faults })?;
-        // Only now, so that a start that fails a check or finds a web port in use leaves no new secret behind.
+        // The credentials are stored only now, so that a start that fails a check or finds a web port in use leaves no
+        // new secret behind.
         self.store_credentials().map_err(|why| refused(&self.name, why))?;
         let client_address = self.client_address.clone();
         if let Some(advertised) = &self.advertise {
@@ -151,8 +152,8 @@ impl Node {
         }
     }
 
-    /// Adds the members that the directory of a joining node remembers: after the first start it needs no seed node.
-    /// At the first join, a part may refuse the data in the directory.
+    /// Adds the members that a joining node has stored in its directory to its seed nodes, so that only its first start
+    /// needs `Node::join`. At that first join, fails if a part objects to the data in the directory.
     fn add_remembered_members(&mut self) -> Result<(), StartError> {
         let may_join = self.has_log() && self.peers.is_empty() && !self.parts.log.founds_group();
         let Some(dir) = self.dir.as_ref().filter(|_| may_join) else {
@@ -258,7 +259,7 @@ pub struct BoundNode {
     running: RunningCell,
     before_leave: Vec<LeaveStep>,
     name: String,
-    /// Where clients reach the node's services, to be filled in.
+    /// The address at which clients reach the node's services. Unless an advertised address has set it, `start` does.
     client_address: std::sync::Arc<std::sync::OnceLock<String>>,
     /// The servers of the parts, with their own ports.
     servers: Vec<Serve>,

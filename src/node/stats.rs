@@ -85,7 +85,8 @@ impl StatsCollector {
         HandlerReply::Done(Bytes::from(stats.to_string()))
     }
 
-    /// `{"alpha": {...}, "beta": {...}, "gamma": {"unreachable": "why"}}`
+    /// Returns the statistics of this node and its peers:
+    /// `{"alpha": {...}, "beta": {...}, "gamma": {"unreachable": "why"}}`.
     fn all(&self, handle: &Handle) -> Value {
         let peers =
             self.shared.peer_directory.list().into_iter().filter(|peer| peer.alive && peer.role != PeerRole::Client);

@@ -8,7 +8,8 @@ use tokio::task::JoinHandle;
 
 pub(super) struct TokioRuntime {
     handle: Handle,
-    /// A task that ends only with the runtime. A handle does not tell whether its runtime still exists.
+    /// A task that never completes, so it counts as finished only once the runtime has shut down. Tokio's `Handle`
+    /// cannot tell whether its runtime still exists.
     sentinel: JoinHandle<()>,
     ran_at_start: bool,
 }

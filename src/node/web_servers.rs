@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// Container engines wait one second for a probe by default.
+/// Timeout of the readiness check. It is below the one second that container engines wait for a probe by default.
 const READY_TIMEOUT: Duration = Duration::from_millis(800);
 
 settings! {
@@ -114,8 +114,8 @@ impl Node {
         Some(address)
     }
 
-    /// Warns if the certificate lacks all addresses that the node knows of itself. That is no error: clients may use
-    /// a name or a translated address.
+    /// Warns if the certificate names none of the hosts in the node's own settings. That is not an error: clients may
+    /// reach the node under another name, or through address translation.
     fn check_names(&self, certificate: &ServerCertificate) {
         let web = &self.parts.web;
         let mut addresses: Vec<&str> = self.advertise.as_deref().into_iter().collect();
@@ -236,8 +236,8 @@ impl Running {
         drop(servers);
     }
 
-    /// Returns what answers `/livez` and `/readyz`. The probes of container engines do not verify certificates, so the
-    /// node reports itself as not ready if clients would refuse `certificate`.
+    /// Returns the handler of `/livez` and `/readyz`. The probes of container engines do not verify certificates, so
+    /// the node reports itself as not ready if clients would refuse `certificate`.
     pub(crate) fn probes(&self, certificate: Option<ServerCertificate>) -> Arc<Probes> {
         let node = self.clone();
         let is_trusted = move || certificate.as_ref().and_then(ServerCertificate::refusal).is_none();

@@ -98,7 +98,8 @@ impl Node {
         Some(RequestedComponent::new(Factory::new(move || Election::new(config).shown_in(leader.clone())), call))
     }
 
-    /// Safe mode if there is a log, unless a minority may elect a leader.
+    /// Returns the election's configuration. It selects safe mode if the node has a log, unless `elect_in_minority` is
+    /// set.
     fn election_config(&self) -> election::Config {
         let settings = self.election.as_ref().map(|(settings, _)| settings.clone()).unwrap_or_default();
         let safe = self.has_log() && !settings.elect_in_minority;
@@ -114,7 +115,8 @@ impl Node {
     }
 }
 
-/// The checks of the election. Its settings are in the node, because other parts read them.
+/// The part that checks the election's settings. The settings themselves are a field of `Node`, because other parts
+/// read them.
 pub(in crate::node) struct ElectionPart;
 
 impl Part for ElectionPart {

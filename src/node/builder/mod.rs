@@ -1,7 +1,8 @@
 //! The builder: calls on `&mut Node` that only record what the user wants.
 //!
-//! No call fails. A wrong value is stored as a fault, and `compose` reports all faults together when the node is planned
-//! or started. The calls for the log, the web servers, the overview and the services stand beside their parts.
+//! No call fails. A wrong value is stored as a fault, and `compose` reports all faults together when the node is
+//! planned or started. The builder calls for the log, the web servers, the overview and the services are defined in the
+//! files of those parts.
 
 mod election;
 pub(super) mod keys;
@@ -93,7 +94,8 @@ pub struct Node {
     pub(super) user_components: Vec<RequestedComponent>,
     pub(super) callbacks: Callbacks,
     pub(super) sender: NodeSender,
-    /// Filled at the start, for the handlers of built-in services.
+    /// The running node, set when the node starts. The handlers of built-in services are created earlier, and reach the
+    /// node through this cell.
     pub(super) running: RunningCell,
     pub(super) binding: HandleBinding,
     pub(super) handlers: Handlers,
@@ -302,8 +304,8 @@ impl Node {
     }
 
     /// Lets the node run without the credentials that it was not given. Without a secret, its connections are not
-    /// encrypted, on any address, and everyone who reaches the port can read and write. A service without a token serves
-    /// all programs on this machine. A secret or a token that the node has still holds.
+    /// encrypted, on any address, and everyone who reaches the port can read and write. A service without a token
+    /// serves all programs on this machine. If the node was given a secret or a token, it still demands that one.
     pub fn insecure(&mut self) -> &mut Self {
         self.insecure = true;
         self
@@ -591,8 +593,8 @@ impl Node {
         self
     }
 
-    /// Runs `add`, and lets errors and plans name `call` for the components and machines that it adds. With it, a
-    /// library offers its service as one builder call.
+    /// Runs `add`, and attributes the components and state machines that it adds to the builder call `call`, which
+    /// errors and plans then name. This lets a library offer its service as one builder call.
     ///
     /// ```
     /// # use nodewright::component::{Context, Input, Manifest, NetComponent};
@@ -756,7 +758,8 @@ impl Node {
         self.one_handler(added, "on_deferred_request")
     }
 
-    /// Notes a fault if `limit` is out of range. Returns a limit with which the other checks can go on.
+    /// Records a fault if `limit` is out of range. Returns the nearest valid limit, so that the other checks can
+    /// continue.
     fn checked_concurrency(&mut self, limit: usize, call: &str) -> usize {
         let allowed = limit.clamp(1, CONCURRENCY_MAX);
         if allowed != limit {
@@ -815,8 +818,8 @@ impl Node {
         self
     }
 
-    /// Lets the node's [page](crate::guide::pages) list, show and perhaps delete the states of `source`, under `name`.
-    /// Without a page, the call has no effect. For actors, use `Actors::page`.
+    /// Lets the node's [page](crate::guide::pages) list and show the states of `source` under `name`, and delete them
+    /// if `access` allows that. Without a page, the call has no effect. For actors, use `Actors::page`.
     #[cfg_attr(not(feature = "pages"), allow(unused_variables))]
     pub fn shows_states(&mut self, name: &str, access: PageAccess, source: impl StateSource) -> &mut Self {
         #[cfg(feature = "pages")]
@@ -931,9 +934,11 @@ impl Limits {
 /// When a node demands credentials. [`Node::insecure`] overrides this.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Guard {
-    /// If it has a secret or a token. This is the rule for programs, whose tests start nodes without any setup.
+    /// Only if the node has a secret or a token. This is the rule for programs that use the library, whose tests start
+    /// nodes without any setup.
     WithCredentials,
-    /// Always. This is the rule for the servers of the command, which also make a missing token.
+    /// Always. This is the rule for the servers that the command `nodewright` starts. They also generate a missing
+    /// token.
     Always,
     /// Only if it has a token. This is the rule for the commands that replace the earlier programs OuroborosFS and CloudP2P,
     /// whose clients cannot send a token.

@@ -7,21 +7,24 @@ use crate::base::id::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Files that have their copies on the members' disks. All methods may block.
+/// A service that stores copies of files on the members' disks, such as the ring. All methods may block.
 pub(crate) trait FileStore {
-    /// Returns whether `node` runs the service. A node that does not is still asked, because other members may run it.
+    /// Returns whether `node` runs the service. The other methods are called even if it does not, because other members
+    /// may run the service.
     fn runs_on(&self, node: &Running) -> bool;
 
     /// Returns the nodes that the service knows, also those that have left it.
     fn nodes(&self, node: &Running) -> Result<BTreeMap<NodeId, StorageNode>, CallError>;
 
-    /// Takes the node `id` out of the service at once, or lets it return. Ignores a node that the service does not know.
+    /// With `has_left`, takes the node `id` out of the service at once, without moving its copies first. Otherwise lets
+    /// that node store files again. Ignores a node that the service does not know.
     fn mark(&self, node: &Running, id: NodeId, has_left: bool) -> Result<(), CallError>;
 
     /// Returns whether `node` has all its copies, judged by what the other nodes have told it within `age`.
     fn own_copies(&self, node: &Running, age: Duration) -> Result<OwnCopies, CallError>;
 
-    /// Moves the copies off the node `id`, for at most `timeout`. Returns what is left to do.
+    /// Moves the copies off the node `id`, for at most `timeout`. Returns a description of the remaining work, or
+    /// `None` when it is done.
     fn drain(&self, node: &Running, id: NodeId, timeout: Duration) -> Result<Option<String>, CallError>;
 
     /// Answers a request about the files with an encoded [`FileAnswer`](super::messages::FileAnswer).
@@ -35,7 +38,8 @@ pub(crate) struct StorageNode {
 }
 
 impl Running {
-    /// Returns whether this node stores files outside of the log. A removal must then copy those of the member first.
+    /// Returns whether this node stores files outside of the log. Before a member is removed, its files must then be
+    /// copied to other nodes.
     pub(crate) fn has_files(&self) -> bool {
         self.files().runs_on(self)
     }

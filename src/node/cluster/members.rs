@@ -1,4 +1,5 @@
-//! The members of a cluster. The log decides who is a member, and the ring follows.
+//! Lists and removes the members of a cluster. The replicated log decides who is a member, and the ring (the file
+//! store) follows that decision.
 
 use super::super::builder::Node;
 use super::super::handle::NodeHandle;
@@ -14,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// A removal checks after this time whether it is still possible, because other members may have left.
+/// How long a removal waits for the log before it checks again that a majority would remain, because other members may
+/// have left meanwhile.
 pub(crate) const REMOVAL_STEP: Duration = Duration::from_secs(2);
 
 /// A member of a cluster, as one node sees it.
@@ -54,7 +56,8 @@ pub enum Removal {
 /// The text fits no member, or several.
 pub fn named<'a>(members: &'a [ClusterMember], text: &str) -> Result<&'a ClusterMember, String> {
     let has_id = |it: &&ClusterMember| it.id.to_string() == text || it.id.0.to_string() == text;
-    // A name may have an outdated address, so an IP address stands only for a member that advertises it.
+    // Addresses are compared as text, and host names are not resolved, because the result may be outdated. So an IP
+    // address matches only a member that advertises exactly that address.
     let is_there = |it: &ClusterMember| it.address.as_deref().is_some_and(|address| address.eq_ignore_ascii_case(text));
     let fits = |it: &&ClusterMember| has_id(it) || it.name == text || is_there(it);
     match members.iter().filter(fits).collect::<Vec<_>>()[..] {
@@ -106,7 +109,8 @@ impl Running {
             let is_me = id == self.incarnation().node;
             let peer = peers.iter().find(|peer| peer.incarnation.node == id);
             let name = if is_me { Some(self.name().into()) } else { peer.map(|peer| peer.name.to_string()) };
-            // The address that a name had at a node's start may be another node's now.
+            // Prefer the advertised host name to the last IP address: the address to which the name resolved at the
+            // node's start may belong to another node by now.
             let links = self.handle().links();
             let met_at = links.and_then(|it| it.advertised_name(id).or_else(|| Some(it.last_address(id)?.to_string())));
             ClusterMember {
@@ -135,7 +139,7 @@ impl Running {
         self.remove_member_while(node, timeout, || true)
     }
 
-    /// Like [`Running::remove_member`], but takes each step only if the removal `is_wanted`.
+    /// Like [`Running::remove_member`], but calls `is_wanted` before each step, and gives up once it returns `false`.
     pub(crate) fn remove_member_while(
         &self,
         node: &str,
@@ -212,7 +216,8 @@ impl Running {
 
     /// Returns the members, with all changes that were acknowledged before.
     pub(super) fn latest_members(&self, timeout: Duration) -> Result<Vec<ClusterMember>, CallError> {
-        // Any linearizable read brings the replica up to date.
+        // The result is not needed: any linearizable read waits until this replica has applied all acknowledged
+        // changes.
         self.call(ReadOutcome { key: 0 }, timeout).map_err(|error| match error {
             CallError::TimedOut(_) => CallError::Refused(
                 "no majority of the voters answers: start them, or see `nodewright cluster recover`".into(),
@@ -222,7 +227,8 @@ impl Running {
         self.members()
     }
 
-    /// Works on a removal for at most `timeout`. With `skips_files`, nobody waits for the copies of the node's files.
+    /// Advances the removal of the node `id`, for at most `timeout`. With `skips_files`, the removal does not wait
+    /// until the node's files are copied to other nodes.
     pub(super) fn advance_removal(
         &self,
         id: NodeId,
@@ -230,7 +236,8 @@ impl Running {
         timeout: Duration,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<Removal, CallError> {
-        // An earlier attempt can take effect at any moment, and this node's log then refuses each call.
+        // If this node removes itself, an earlier attempt can take effect at any moment, and its log then refuses each
+        // call. The removal is done in that case, whatever this attempt returns.
         match self.try_removal(id, skips_files, timeout, is_wanted) {
             _ if id == self.incarnation().node && self.is_removed() => Ok(Removal::Done),
             progress => progress,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The name of the service.
 pub const SERVICE: &str = "nodewright.cluster";
-/// Begins the refusal of a request from a later version.
+/// The start of the error text for a request that this version cannot decode, such as one from a later version.
 pub const UNKNOWN_REQUEST: &str = "this version does not know the request";
 /// How long a component may take to answer from its memory.
 pub(crate) const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,11 +19,11 @@ pub(crate) const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum ClusterRequest {
     /// The members, as the node knows them; with `true`, as a majority confirms them.
     Members(bool),
-    /// Works on a removal for a while: [`Removal`](super::Removal).
+    /// Advances the removal of a member, until about half of the request's timeout: [`Removal`](super::Removal).
     Remove {
         /// The member.
         id: NodeId,
-        /// Nobody waits for the copies of the member's files.
+        /// If true, the removal does not wait until the member's files are copied to other nodes.
         skips_files: bool,
     },
     /// Lets a member that has left the ring store files again. The answer is empty.
@@ -34,7 +34,7 @@ pub enum ClusterRequest {
     ReadImage(u64),
     /// A [`FileAnswer`].
     Files(FileRequest),
-    /// The cluster's id; 0 if the node has none.
+    /// The cluster's id; 0 if the node belongs to no cluster.
     Id,
     /// Moves the leadership of the log to this voter. The answer is empty.
     Lead(NodeId),
@@ -50,10 +50,12 @@ pub enum ClusterRequest {
     HasCopies(NodeId, Duration),
 }
 
-/// How far a node is with its copies of the ring's files. The default stands for a silent node.
+/// A node's progress in fetching the copies of the ring's files that it should store. The default value is the answer
+/// for a node that does not respond.
 #[derive(Serialize, Deserialize, Clone, Copy, Default, Debug)]
 pub struct OwnCopies {
-    /// Whether it has each of them that any node has, also of files that `ring undo` can restore.
+    /// Whether the node has each of these copies that any node can supply, including those of files that `ring undo`
+    /// can restore.
     pub has_all: bool,
     /// The bytes that it has fetched since its start.
     pub fetched_bytes: u64,
@@ -62,7 +64,7 @@ pub struct OwnCopies {
 /// A copy of the replicated state that a node keeps for one reader.
 #[derive(Serialize, Deserialize, Debug)]
 pub struct OpenImage {
-    /// Its number.
+    /// The number with which `ClusterRequest::ReadImage` names this copy.
     pub number: u64,
     /// Its index, level and limits.
     pub head: ImageHead,
@@ -92,7 +94,8 @@ pub enum FileRequest {
         push: (Incarnation, u64),
         offset: u64,
     },
-    /// Keeps the contents up to a version for a backup, or ends that.
+    /// Keeps the contents of files up to the version `through` from being deleted, while the backup `backup` reads
+    /// them. `through: None` releases this hold.
     Hold {
         backup: u64,
         through: Option<u64>,
@@ -104,7 +107,7 @@ pub enum FileRequest {
 #[allow(missing_docs, reason = "the names say it")]
 pub enum FileAnswer {
     NoRing,
-    /// Names with sizes, and where the list goes on.
+    /// File names with their sizes. `next` is the `after` of the request for the next page.
     Names {
         files: Vec<(String, u64)>,
         next: Option<Vec<u8>>,
@@ -123,7 +126,7 @@ pub enum FileAnswer {
         moved: u64,
         left: u64,
     },
-    /// Whether the log has taken the hold.
+    /// Whether the log has accepted the `FileRequest::Hold`.
     Held(bool),
 }
 

@@ -18,7 +18,7 @@ use serde::Serialize;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// Time for the answer of another member. Further requests wait meanwhile.
+/// Timeout of a request that is forwarded to another member. The client's further requests wait meanwhile.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Node {
@@ -110,10 +110,10 @@ fn change_key(node: &Running, change: &KeyChange, timeout: Duration) -> Result<(
     Ok(())
 }
 
-/// Bytes in one answer.
+/// Size of the parts in which a backup reads the replicated state, one part for each request.
 const PART_BYTES: usize = 4 << 20;
 
-/// Time without a read after which the copy is dropped.
+/// Time without a read after which the copy of the state is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// The copy of the replicated state (*image*) that a backup is reading: its number, and its parts. An empty part is the last.
@@ -130,7 +130,8 @@ impl Images {
         }
         let (visit, image) = Visit::image();
         let (head, bytes, parts) = image.take(node.call(visit, timeout))?.encode(PART_BYTES);
-        // Without a buffer, the producer lives until the reader has its last part.
+        // The channel has no buffer, so the producer thread lives until the reader has taken the last part. The check
+        // above relies on that to detect a backup in progress.
         let (sender, receiver) = flume::bounded(0);
         let produce = move || _ = parts.chain([Bytes::new()]).try_for_each(|part| sender.send_timeout(part, IDLE_MAX));
         let thread = std::thread::Builder::new().name("nw-backup".into());

@@ -1,7 +1,8 @@
 //! Records the history of clients that call the cluster, and checks that it is linearizable.
 //!
-//! The longest list of steps that a read has seen is the order of the commands. It gives each operation a place. The
-//! history is linearizable if each result is the model's result at that place, and the places respect real time.
+//! Each read returns the list of commands (*steps*) that its replica has applied. The longest such list is the order of
+//! the commands, and gives each operation a place in that order. The history is linearizable if each result is the
+//! model's result at that place, and the places respect real time.
 
 use super::model::{Model, Recording, Replay, Step, Value};
 use crate::base::encoding::from_described;
@@ -47,8 +48,9 @@ struct History {
 pub(super) struct Clients(Arc<Mutex<History>>);
 
 impl Clients {
-    /// Proposes a command. Two in three have a key, and are repeated on random nodes until they are acknowledged. The
-    /// others are sent once, because a key would hide a log that applies a proposal twice.
+    /// Proposes a command. Two commands in three get an idempotency key, and are retried on random nodes until they are
+    /// acknowledged. The others are sent once without a key, because a key would hide a bug in which the log applies a
+    /// proposal twice.
     pub(super) fn propose<M: StateMachine>(&self, world: &mut World, number: u32, encoded: Bytes) {
         let (this, began, mut rng) = (self.clone(), self.begin(), world.rng().fork());
         let nodes: Vec<_> = world.all().map(|node| world.handle(node)).collect();

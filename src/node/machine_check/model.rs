@@ -221,7 +221,7 @@ impl<M: StateMachine> StateMachine for Recording<M> {
         self.machine.apply(at, command)
     }
 
-    /// The user's own format follows the steps, because it is part of the check.
+    /// Writes the steps, and then the machine with the user's own `snapshot`, so that the check also tests that method.
     fn snapshot(&self, out: &mut dyn io::Write) -> io::Result<()> {
         let steps = to_described(&self.steps).map_err(io::Error::other)?;
         out.write_all(&(steps.len() as u64).to_le_bytes())?;
@@ -237,7 +237,7 @@ impl<M: StateMachine> StateMachine for Recording<M> {
     }
 }
 
-/// Takes the encoded commands of one world.
+/// Checks one migration against the encoded commands of one world.
 pub(super) type MigrationCheck = Box<dyn Fn(&[Bytes]) -> Result<(), Violation> + Send + Sync>;
 
 /// Applies each command before the migration and after it, and compares the states and the outputs.

@@ -24,7 +24,7 @@ pub(in crate::node) fn readiness_problem(node: &Handle, parts: &AddedParts, time
     if has_log(node) {
         return log_problem(node, parts, timeout);
     }
-    // A node without the overview cannot know more than that it runs.
+    // A node with neither a log nor the overview has nothing more to check, so it counts as ready if this call fails.
     let overview = node.call(ReadOverview, timeout).ok()?;
     let (own, others): (Vec<_>, Vec<_>) = overview.nodes.iter().partition(|it| it.name == overview.seen_from);
     let has_peers = overview.voters > 1 || own.iter().any(|it| !it.votes);
@@ -58,7 +58,8 @@ fn why_alone(node: &Handle) -> String {
     refusals.into_iter().chain([CHECK_THE_OTHERS.into()]).collect::<Vec<String>>().join("; ")
 }
 
-/// Reads as a client does. The read succeeds only if a leader has a majority and this replica has caught up.
+/// Returns why the node's log cannot serve. It tests this with a linearizable read, as a client would send it. The read
+/// succeeds only if a leader has a majority and this replica has caught up.
 #[cfg(feature = "replicated_log")]
 fn log_problem(node: &Handle, parts: &AddedParts, timeout: Duration) -> Option<String> {
     use crate::protocol::replicated_log::{Consistency, LevelRequest, ReadStatus};

@@ -89,7 +89,7 @@ impl Host for ThisMachine {
     }
 }
 
-/// Inodes are short below 5 %, unless this many are free.
+/// The overview reports a shortage of inodes if less than 5 % are free, unless at least this many are free.
 const INODES_ENOUGH: u64 = 50_000;
 
 pub(super) fn disk_shortage(node: &Handle) -> Option<Shortage> {

@@ -20,11 +20,12 @@ use host::ThisMachine;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The component answers within 500 ms. The remaining time is for overloaded machines.
+/// Timeout of a call to the overview. Its component answers within 500 ms; the rest is a margin for overloaded
+/// machines.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// Adds the [overview](crate::guide::overview). Use the call on all nodes: other nodes appear as unknown.
+    /// Adds the [overview](crate::guide::overview). Use the call on all nodes: a node without it appears as unknown.
     ///
     /// ```
     /// let node = nodewright::Node::new("alpha", 0, 5).has_overview().start()?;
@@ -139,7 +140,7 @@ impl NodeClient {
     pub(crate) fn overview_with_gauges(&mut self) -> Result<(Overview, Vec<NodeGauges>), CallError> {
         let answer = self.ask(REQUEST, Vec::new(), &[])?;
         let (overview, rest) = postcard::take_from_bytes(&answer).map_err(undecodable)?;
-        // Released versions send no gauges.
+        // Earlier releases send no gauges after the overview, so missing gauges are not an error.
         Ok((overview, postcard::from_bytes(rest).unwrap_or_default()))
     }
 

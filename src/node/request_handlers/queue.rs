@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// The share of the concurrency limits that a running request holds.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Permit {
-    /// One of the shared threads, and the turn of this caller at this service.
+    /// One of the shared threads. While the permit is held, no other request of this caller to this service starts.
     Ordered { caller: Incarnation, service: Kind },
-    /// A part of one handler's own limit.
+    /// One slot of a concurrent or deferred handler, which has a limit of its own.
     Limited { service: Kind, version: u16 },
 }
 
@@ -31,7 +31,7 @@ pub(super) struct QueuedRequest {
     pub(super) deadline: Time,
 }
 
-/// Returns a request that starts `now`, whose timeout is shorter by its wait.
+/// Returns `request` with its timeout reduced to the time from `now` until `deadline`, to account for its wait.
 ///
 /// A handler passes the timeout on to its own calls, which must not outlast the caller either.
 pub(super) fn shortened(mut request: Request, deadline: Time, now: Time) -> Request {
@@ -79,7 +79,8 @@ impl Queue {
             }
         };
         waiting.retain(|waiting| waiting.deadline > now);
-        // The request has already waited in the mailbox.
+        // The request has already waited in the mailbox, so `now + request.timeout` may be later than the caller's
+        // deadline.
         let deadline: Time = caller.deadline().min(now + request.timeout);
         waiting.push_back(QueuedRequest { permit, request, caller, deadline });
     }

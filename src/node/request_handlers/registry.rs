@@ -21,7 +21,7 @@ pub struct TypedRequest<T> {
     pub value: T,
     /// The incarnation that sent the request: a member, a client, or this node.
     pub from: Incarnation,
-    /// The caller's timeout, counted from when the request was sent. A wait of more than 1.5 s at this node is subtracted.
+    /// The caller's timeout, counted from when the request was sent. Any wait at this node is subtracted.
     pub timeout: Duration,
 }
 
@@ -115,14 +115,14 @@ impl Handler {
 /// The handlers of one request name.
 struct Versions {
     name: Arc<str>,
-    /// `None` takes every version.
+    /// Each handler with the version that it accepts. `None` accepts every version.
     handlers: Vec<(Option<u16>, Handler)>,
 }
 
 /// The handlers by the hash of their request's name. Clones share the handlers.
 #[derive(Clone, Default)]
 pub(in crate::node) struct Handlers {
-    /// Written by the builder, and at the node's end. Never locked while a handler runs.
+    /// Written by the builder, and cleared when the node stops. Never locked while a handler runs.
     by_kind: Arc<RwLock<BTreeMap<Kind, Versions>>>,
 }
 
@@ -150,7 +150,7 @@ fn done<R: MessageBody>(reply: Result<R, String>) -> HandlerReply {
 }
 
 impl Handlers {
-    /// Returns the name if it has a handler for this version already.
+    /// Adds a handler for requests of type `Q`. Fails with the request's name if this version has a handler already.
     pub(in crate::node) fn on_request<Q: MessageBody + 'static, R: MessageBody + 'static>(
         &mut self,
         schedule: Schedule,

@@ -1,7 +1,8 @@
 //! Rewrites the errors of a start for a person who configured the node with flags, variables or a file.
 //!
-//! The checks of a node name builder calls, such as `Ring::copies(9)`. Each such call has a key, so the call can be
-//! replaced by what the person wrote, `--replicas 9`. A suggested call is spelt in the same way as the mistake.
+//! The errors of a node's checks quote builder calls, such as `Ring::copies(9)`. Each such call corresponds to a
+//! configuration key, so it can be replaced by what the person wrote, `--replicas 9`. A suggested fix takes the same
+//! form as the mistake: a flag, a variable or a line of the file.
 
 use super::{KeyName, KnownKey, Origin, SourcedValue, known, path};
 use crate::base::settings::toml_value;
@@ -10,7 +11,7 @@ use crate::node::StartError;
 use std::collections::BTreeMap;
 use toml::Value;
 
-/// Builder calls whose key has another name.
+/// Builder calls whose configuration key has a different name, each with that key.
 const CALLS: [(&str, &str); 8] = [
     ("has_documents", "documents.dir"),
     ("has_election", "election.by"),
@@ -22,10 +23,10 @@ const CALLS: [(&str, &str); 8] = [
     ("secret", "dir"), // names a failure of the key file in the directory
 ];
 
-/// Types of settings whose table is not their name in lower case.
+/// Settings types whose table in the file is not named like the type in lower case, each with the name of its table.
 const TYPES: [(&str, &str); 2] = [("Steganography", "stego_service"), ("LeaderElection", "election")];
 
-/// See [the module](self).
+/// Replaces the builder calls in a start error by flags, variables or keys of a file. See [the module](self).
 pub(crate) struct Wording {
     known: Vec<KnownKey>,
     values: BTreeMap<KeyName, SourcedValue>,
@@ -83,7 +84,8 @@ impl Wording {
         let written = |key| self.values.get(&key).filter(|given| given.origin != Origin::Default);
         let mistake = subject.and_then(written);
         let (key, value) = match self.known.iter().find(|key| key.name == "heartbeat") {
-            // The person has set the period, and may not know about detectors.
+            // The wrong period came from the key `heartbeat`. Suggest that key and not the detector's call, because the
+            // person may not know about detectors.
             Some(heartbeat) if mistake.is_some_and(|given| given.key == heartbeat.id()) => {
                 (heartbeat.id(), Some(toml_value(heartbeat.example)))
             }
@@ -107,7 +109,8 @@ impl Wording {
         }
     }
 
-    /// Replaces each call in `text`. A call without a receiver belongs to `table`.
+    /// Replaces each builder call in `text` with the result of `spell`. A call with neither a leading dot nor a type,
+    /// such as `timeout(..)`, names a key of `table`.
     fn rewrite(&self, text: &str, table: &str, spell: impl Fn(&Call<'_>) -> String) -> String {
         let (mut out, mut at) = (String::new(), 0);
         while let Some(call) = self.find(text, at, table) {
@@ -119,7 +122,7 @@ impl Wording {
         out + &text[at..]
     }
 
-    /// Returns the first call from the position `from` on that has a key.
+    /// Returns the first builder call at or after the byte offset `from` that corresponds to a configuration key.
     fn find<'a>(&'a self, text: &'a str, from: usize, table: &str) -> Option<Call<'a>> {
         text[from..].match_indices('(').find_map(|(open, _)| {
             let open = from + open;
@@ -144,7 +147,7 @@ impl Wording {
     }
 }
 
-/// Returns the length of the brackets with which `text` begins. Brackets in quotes do not count.
+/// `text` begins with `(`. Returns the length up to and including the matching `)`. Brackets in quotes do not count.
 fn closed(text: &str) -> Option<usize> {
     let (mut depth, mut is_quoted, mut is_escaped) = (0, false, false);
     let end = text.find(|c| {
@@ -173,7 +176,7 @@ fn value_of(call: &Call<'_>) -> Option<Value> {
     match toml_value(arguments) {
         _ if arguments.is_empty() => Some(true.into()),
         _ if matches!(arguments, ".." | "[..]") => None,
-        // The arguments are no TOML value.
+        // The arguments do not parse as a TOML value, so use the key's example instead.
         Value::String(text) if text == arguments => Some(call.key.example).filter(|it| !it.is_empty()).map(toml_value),
         value => Some(value),
     }

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Maximum number of subscriptions of a node, and of remembered times of publishing.
+/// Maximum number of subscriptions of a node, and of topics for which it remembers when it last published.
 const TOPICS_MAX: usize = 16_384;
 /// After the start, calls wait at most this long for the greetings of the other nodes.
 const GREETING_TIME: Duration = Duration::from_secs(2);
@@ -35,7 +35,8 @@ const UNACKNOWLEDGED_MAX: u64 = 32 << 20;
 #[derive(Serialize, Deserialize)]
 pub enum Message {
     Subscribe(Vec<String>),
-    /// For each topic, the microseconds since the last message that the subscriber did not get.
+    /// Answers `Subscribe`. For each topic, the microseconds since the sender last published to it, if it ever has.
+    /// From that age, the subscriber works out whether it has missed a message.
     Confirm(Vec<(String, Option<u64>)>),
     Unsubscribe(Vec<String>),
     /// The body is the encoded message.
@@ -82,7 +83,8 @@ struct Peer {
     has_greeted: bool,
     has_said_goodbye: bool,
     wants: BTreeSet<String>,
-    /// The topics of this node that the peer has not confirmed yet, each with the number of open requests.
+    /// The topics whose subscription the peer has not confirmed yet, each with the number of unanswered `Subscribe`
+    /// messages.
     unconfirmed: BTreeMap<String, u32>,
     window: Window,
     skipped: BTreeMap<String, u64>,
@@ -92,13 +94,14 @@ pub(super) struct TopicHost {
     shared: Arc<Shared>,
     peers: BTreeMap<Incarnation, Peer>,
     met_voters: BTreeSet<NodeId>,
-    /// After the start, calls wait for so many greetings. `None` once that wait is over.
+    /// The number of peers whose greetings (their first `Subscribe`) calls wait for after the start. `None` once that
+    /// wait is over.
     awaited: Option<usize>,
     started: Time,
     subscribing: Vec<(String, Reply<Subscribe>)>,
     published_at: BTreeMap<String, Time>,
-    /// `published_at` is cleared when it is full. This is the latest time that it had then, which stands in for each
-    /// topic that it lacks.
+    /// `published_at` is cleared when it is full. This is the latest time that it held then. It serves as an upper
+    /// bound for each topic that is no longer in the map.
     forgotten_at: Option<Time>,
     published: u64,
     sent: u64,
@@ -154,8 +157,9 @@ impl TopicHost {
         match message {
             Message::Subscribe(topics) => {
                 peer.has_greeted = true;
-                // This node meets that voter late. An earlier incarnation of it may have published while the two were
-                // not connected.
+                // If this is the first greeting of a voter, and it comes after the wait at the start, an earlier
+                // incarnation of that voter may have published while the two nodes were not connected. So report a
+                // possible gap.
                 let is_voter = cx.members().current(from).is_some_and(|it| it.role == PeerRole::Voter);
                 if is_voter && self.met_voters.insert(from.node) && now.since(self.started) > GREETING_TIME {
                     subscribers.miss_all(&MissedReason::Unknown);
@@ -276,7 +280,8 @@ impl NetComponent for TopicHost {
             requires: vec!["failure_detector"],
             subscribes: vec![EventType::of::<Suspicion>()],
             run_mode: RunMode::Inline,
-            // Peers greet an incarnation only once.
+            // Peers send their subscriptions only once to each incarnation, so a restarted component would never learn
+            // them again. Restart the whole node instead.
             restart_policy: RestartPolicy::RestartNode,
             wants_credit: true,
             guarantee: "a subscriber gets the messages of each publisher in order and at most once, and is told of gaps",
@@ -365,20 +370,21 @@ impl NetComponent for TopicHost {
 /// Flow control for one peer: its unacknowledged bytes, by topic.
 #[derive(Default)]
 struct Window {
-    /// In the order of sending, which is that of the acknowledgements. Neighbours of one topic share an entry.
+    /// The unacknowledged messages as topic and bytes, in the order of sending, which is also the order of the
+    /// acknowledgements. Consecutive messages of one topic share an entry.
     sent: VecDeque<(Arc<str>, u64)>,
     by_topic: BTreeMap<Arc<str>, u64>,
     bytes: u64,
 }
 
 impl Window {
-    /// Returns whether a topic may send. It may have as many unacknowledged bytes as are still free, so a busy topic
-    /// leaves space for the quiet ones.
+    /// Returns whether a topic may send: only while its unacknowledged bytes are fewer than the free bytes of the
+    /// window. So a busy topic leaves space for the quiet ones.
     fn has_room(&self, topic: &str) -> bool {
         self.by_topic.get(topic).unwrap_or(&0) + self.bytes < UNACKNOWLEDGED_MAX
     }
 
-    /// `topic` is empty for the messages of the protocol itself.
+    /// Records sent bytes. `topic` is empty for control messages, such as `Subscribe`.
     fn sent(&mut self, topic: &str, bytes: u64) {
         let topic: Arc<str> = self.by_topic.get_key_value(topic).map_or_else(|| topic.into(), |(it, _)| it.clone());
         self.bytes += bytes;

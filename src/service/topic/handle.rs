@@ -13,7 +13,8 @@ use std::time::Duration;
 
 const NAME_BYTES_MAX: usize = 256;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
-/// Publishing waits only for this node: for the greetings after its start, or for a restart.
+/// Timeout of a publication. It never waits for subscribers, only for this node to be ready: for the peers' lists of
+/// subscriptions after its start, or for a restart.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Callback = Box<dyn FnMut(Entry) + Send>;
@@ -30,7 +31,7 @@ impl Topics {
     /// Calls `call` with each message of the topic `name`, from the node's start on, and with [`Missed`] for each gap.
     /// It runs like the node's [other callbacks](Node::on_receive_message).
     ///
-    /// A callback that panics has got its message, and gets the next one.
+    /// If the callback panics, that message is not repeated, and the callback still gets the following ones.
     pub fn on<T: DeserializeOwned>(
         mut self,
         name: &str,
@@ -55,7 +56,8 @@ impl Topics {
         node.has_component(move || TopicHost::new(for_component.clone()));
         node.on_event(move |_: &CallbacksDue| {
             shared.clear_pending_event();
-            // The node reports a panic, but the later messages must not wait for the next one.
+            // After a panic in a callback, the remaining entries must not wait for the next event. So catch the panic,
+            // deliver them, and only then resume the first panic, which the node reports.
             let mut panic = None;
             for (reader, callback) in &mut readers {
                 for entry in reader.try_iter().take(reader.len()) {

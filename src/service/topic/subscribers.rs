@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 struct Subscriber {
     queue: Writer,
-    /// Since when it expects all messages. `None` until the call that subscribes has returned.
+    /// The time from which the subscriber must get each message or a `Missed`. `None` until the subscription is
+    /// confirmed, or for a callback until the node has started.
     since: Option<Time>,
     is_callback: bool,
 }
@@ -36,7 +37,7 @@ impl Subscribers {
         self.topics.keys().cloned().collect()
     }
 
-    /// Returns whether it is the topic's first subscriber.
+    /// Adds a subscriber. Returns whether it is the topic's first one.
     pub(super) fn add(&mut self, topic: &str, queue: Writer, is_callback: bool) -> bool {
         let subscribers = self.topics.entry(topic.into()).or_default();
         subscribers.push(Subscriber { queue, since: None, is_callback });
@@ -55,7 +56,7 @@ impl Subscribers {
         }
     }
 
-    /// From now on, the subscribers of the topic expect all messages.
+    /// Confirms the pending subscriptions to the topic: from `now` on, they must get each message or a `Missed`.
     pub(super) fn confirm(&mut self, topic: &str, now: Time) {
         self.topics.get_mut(topic).into_iter().flatten().for_each(|it| _ = it.since.get_or_insert(now));
     }

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 /// Maximum size of the messages that wait for one subscriber.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
-/// What each message counts against that limit, in addition to its content.
+/// The overhead that each message adds towards `QUEUE_BYTES_MAX`, in addition to its content.
 const ENTRY_BYTES: usize = 128;
 
-/// Stands in a subscription where messages are missing. The subscription goes on.
+/// Marks a gap: a subscription yields it in the place of missing messages, and then continues.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Missed {
@@ -143,8 +143,8 @@ impl<T> fmt::Debug for AsyncSubscription<T> {
     }
 }
 
-/// The writer adds to a gap until the reader takes it. So consecutive gaps need only one entry, and cannot fill the
-/// queue.
+/// A gap in the queue, shared by the writer and the reader. The writer adds further missed messages to it until the
+/// reader takes it. So consecutive gaps need only one entry, and cannot fill the queue.
 type Gap = Arc<Mutex<Option<Missed>>>;
 
 pub(super) enum Entry {
@@ -189,7 +189,7 @@ impl Writer {
         !self.entries.is_empty()
     }
 
-    /// Returns whether the message has found room.
+    /// Queues the message and returns `true`. If the queue is full, records a gap instead and returns `false`.
     pub(super) fn push(&mut self, message: &Bytes) -> bool {
         if self.bytes.load(Ordering::Relaxed) >= QUEUE_BYTES_MAX {
             self.miss(Some(1), MissedReason::SlowSubscriber);
