@@ -104,7 +104,7 @@ impl MapHandle {
     /// Returns the values of several keys, all read at the same log index.
     ///
     /// # Errors
-    /// Nothing was read.
+    /// Nothing was read. More than 1000 keys are refused.
     pub fn get_all(
         &self,
         keys: Vec<Bytes>,

@@ -132,6 +132,18 @@ fn one_program_runs_in_the_simulator() {
 }
 
 #[test]
+fn a_read_of_the_map_answers_all_its_keys_or_is_refused() {
+    let (mut world, _, handle) = simulated(archive("data".as_ref()));
+    let mut read = |count: usize| {
+        let keys = (0..count).map(|key| key.to_string().into()).collect();
+        world.block_on(handle.map().get_all_async(keys, Consistency::Linearizable, DEADLINE))
+    };
+    assert_eq!(read(1000).expect("read").value.len(), 1000);
+    let refused = read(1001);
+    assert!(matches!(&refused, Err(CallError::Refused(why)) if why.contains("at most 1000 keys")), "{refused:?}");
+}
+
+#[test]
 fn a_missing_component_names_its_builder_call() {
     let (mut world, _, handle) = simulated(desk());
     let mesh = lone(&mut desk());

@@ -8,6 +8,7 @@ use super::lease_keeper::LeaseKeeper;
 use super::lease_relay::{RelayMessage, RelayServer};
 use super::lease_signal::{Host, LeaseSignal, proposal};
 use super::lease_table::{LeaseCommand, LeaseList};
+use super::table::ANSWER_MAX;
 use super::{CHANNEL, NAME};
 use crate::base::codec::take_head;
 use crate::base::error::{CallError, Fault};
@@ -55,7 +56,7 @@ pub struct CommitFenced {
     token: Option<FencingToken>,
 }
 
-/// Reads the entries of several keys at one index. Only the first 1000 keys are answered.
+/// Reads the entries of several keys at one index. More than 1000 keys are refused.
 #[derive(Clone, Debug)]
 pub struct Get {
     /// The keys.
@@ -365,6 +366,10 @@ impl Answers<AwaitLeaseEnd> for ReplicatedMap {
 
 impl Answers<Get> for ReplicatedMap {
     fn answer(&mut self, Get { keys, level }: Get, reply: Reply<Get>, cx: Cx<'_, '_>) {
+        if keys.len() > ANSWER_MAX {
+            let why = format!("a read takes at most {ANSWER_MAX} keys, and this one has {}: split it", keys.len());
+            return reply.send(Err(CallError::Refused(why)), cx);
+        }
         self.query(&MapQuery::Get(keys), level, reply, LogAnswer::Got, cx);
     }
 }

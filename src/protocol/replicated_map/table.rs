@@ -23,7 +23,7 @@ const BYTES_MAX_NAME: &str = "map.bytes_max";
 /// Memory overhead of an entry, in bytes.
 const ENTRY_BYTES: usize = 96;
 /// Maximum number of entries or changes in one answer. `ANSWER_BYTES` is its approximate size limit.
-const ANSWER_MAX: usize = 1000;
+pub(super) const ANSWER_MAX: usize = 1000;
 const ANSWER_BYTES: usize = 1 << 20;
 
 #[derive(Clone, PartialEq)]
@@ -361,7 +361,7 @@ impl StateMachine for MapState {
     fn query(&self, applied: u64, query: &[u8]) -> QueryOutcome {
         match postcard::from_bytes::<MapQuery>(query) {
             Ok(MapQuery::Get(keys)) => {
-                let got: Vec<Option<KeyValue>> = keys.iter().take(ANSWER_MAX).map(|key| self.get(key)).collect();
+                let got: Vec<Option<KeyValue>> = keys.iter().map(|key| self.get(key)).collect();
                 QueryOutcome::Now(encoded(&got))
             }
             Ok(MapQuery::List { prefix, after, limit }) => {
