@@ -10,7 +10,7 @@ use crate::service::stego::service::{
     ClientAction, ClientEvent, OwnerKey, RemoteClock, StegoStats, TaskClient, TaskId, TaskInput, TaskRejection,
     TaskReply, TaskRequest, binary,
 };
-use crate::service::stego::{ExtractOptions, extract};
+use crate::service::stego::{ExtractOptions, Format, extract};
 use crate::web::tls::{BlockingStream, Endpoint, Endpoints, TrustedRoots};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -187,6 +187,11 @@ impl StegoClient {
     /// # Errors
     /// [`TaskError`].
     pub fn embed(&mut self, request: u64, work: TaskInput, until: Option<Instant>) -> Result<TaskImage, TaskError> {
+        if work.format == Format::Sealed {
+            let why = "the service cannot seal a payload, because passwords stay with the client (nothing was sent): use \
+                       another format, or `stego::embed`";
+            return Err(TaskError::Failed(why.into()));
+        }
         let (begun, payload, format) = (Instant::now(), work.payload.clone(), work.format);
         let task = TaskId { client: self.name.clone(), request };
         let key = self.own_key().map_err(|error| TaskError::Failed(error.to_string()))?;
@@ -265,7 +270,7 @@ impl StegoClient {
 }
 
 /// Returns whether `image` contains exactly this payload.
-pub fn verify_payload(image: &[u8], payload: &[u8], format: crate::service::stego::Format) -> bool {
+pub fn verify_payload(image: &[u8], payload: &[u8], format: Format) -> bool {
     let reading = ExtractOptions { format: Some(format), ..ExtractOptions::default() };
     extract(image, &reading, None).is_ok_and(|found| found.payload.bytes() == payload)
 }
@@ -434,6 +439,13 @@ fn transfer_time(bytes: usize) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sealed_task_is_refused_before_any_server_is_asked() {
+        let work = TaskInput { cover: None, payload: "text".into(), is_text: true, format: Format::Sealed };
+        let result = StegoClient::new("client", ["127.0.0.1:1"]).embed(1, work, Some(Instant::now()));
+        assert!(matches!(result, Err(TaskError::Failed(why)) if why.contains("cannot seal")));
+    }
 
     #[test]
     fn neither_a_long_step_nor_a_large_transfer_outlasts_the_deadline() {

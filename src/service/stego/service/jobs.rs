@@ -102,7 +102,7 @@ fn reserve(job: &StegoJob) -> Result<Option<Reservation>, NoMemory> {
 
 fn embedded(work: TaskInput, own: Option<Bytes>, limits: ImageLimits) -> Result<Bytes, String> {
     let Some(cover) = work.cover.or(own) else {
-        return Err("this server has no cover image of its own: send one, or set server.cover_image".into());
+        return Err("this server has no cover image of its own: send one, or set stego_service.cover_file".into());
     };
     let payload = if work.is_text {
         Payload::Text(String::from_utf8(work.payload.into()).map_err(|_| "the text is not UTF-8".to_string())?)
