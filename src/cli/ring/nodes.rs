@@ -229,7 +229,9 @@ pub(super) fn rebuild(args: &RebuildArgs, terminal: &Terminal) -> Result<(), Cli
     // fails without a majority.
     let listed = target.or_fail(target.client.list("").next().transpose());
     let line = listed.and_then(|_| target.ask_line(&RingRequest::Rebuild)).map_err(|mut error| {
-        error.message += ". If only a minority of the nodes has its log, run `nodewright cluster recover` first";
+        // With `--json`, the error is printed already, and the message is empty.
+        error.message += if error.message.is_empty() { "" } else { ". " };
+        error.message += "If only a minority of the nodes has its log, run `nodewright cluster recover` first";
         error
     })?;
     print_reply(&target, &line);
