@@ -219,6 +219,22 @@ fn a_restore_that_fails_leaves_nothing_that_blocks_the_next_one() {
 }
 
 #[test]
+fn a_restore_that_fails_after_its_first_index_is_undone() {
+    let dir = Directory::new();
+    let (store, file) = (dir.path("store"), dir.path("all.backup"));
+    let indexes =
+        ["age", "no/name"].map(|name| value!({"name": name, "fields": ["age"], "unique": false, "sparse": false}));
+    let backup = backup_of(&[
+        value!({"backup": 2}),
+        value!({"c": "people", "d": {"_id": "ada"}}),
+        value!({"collection": {"name": "people", "options": {}, "indexes": indexes, "documents": 1}}),
+    ]);
+    std::fs::write(&file, backup).expect("it is written");
+    refused(&["restore", &file, "--dir", &store], 1, "the restore is undone");
+    assert_eq!(json(&["list", "--dir", &store])[0]["collections"], value!([]));
+}
+
+#[test]
 fn ctrl_c_undoes_a_restore() {
     let dir = Directory::new();
     let (served, file) = (Served::start(&dir.path("store")), dir.path("all.backup"));

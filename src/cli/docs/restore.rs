@@ -510,7 +510,7 @@ impl<'a> Inserts<'a> {
             if query["cursor"].is_null() {
                 let after: Value = about(client)?;
                 let is_restored =
-                    |it: &Value| indexes.as_array().into_iter().flatten().any(|own| own["name"] == it["name"]);
+                    |it: &Value| indexes.as_array().into_iter().flatten().any(|own| own["name"] == it["spec"]["name"]);
                 let has_own_indexes: bool = after["indexes"].as_array().into_iter().flatten().all(is_restored);
                 return Ok(has_own_indexes && after["changed"] == before["changed"]);
             }
