@@ -447,11 +447,12 @@ check_orders() {
     python3 tests/python/actors/released.py "${LAB%/examples/*}"
 }
 
+# The targets are for the program that users get, so this takes the release build.
 check_load() {
-    build_lab worlds
-    local script
+    build_lab release
+    local script lab=${LAB/worlds/release}
     for script in tests/python/load/*.py; do
-        NW_BIN=${LAB%/examples/*}/nodewright python3 "$script"
+        NW_BIN=${lab%/examples/*}/nodewright python3 "$script"
     done
 }
 
