@@ -1,8 +1,10 @@
 #!/usr/bin/env python3
-"""NW_BIN=path/to/nodewright python3 http_clients.py [SECONDS=8] [CLIENTS=2000] [WATCHES=1000]
+"""NW_BIN=path/to/nodewright python3 http_clients.py [SECONDS=4] [CLIENTS=2000] [WATCHES=1000]
 
 Three nodes on loopback. Measures the rate of successful writes with 64 and with CLIENTS connections at one node, asks /livez
 meanwhile, lets WATCHES watches follow NW_CHANGES (200) changes, and prints the nodes' peak memory. Exits with 1 if a target is missed.
+A shared machine's speed drifts by a quarter within a minute, and the log's first writes differ from later ones. So the two loads
+take turns for SECONDS each, in an order that favours neither, and the ratio is that of their sums.
 The load comes from one epoll loop without a parser; its share of a core is printed, so that a limit of the generator shows."""
 
 import collections
@@ -22,7 +24,7 @@ import time
 from pathlib import Path
 
 NW = os.path.abspath(os.environ.get("NW_BIN") or sys.exit("set NW_BIN"))
-SECONDS, CLIENTS, WATCHES = [int(it) for it in sys.argv[1:] + ["8", "2000", "1000"][len(sys.argv) - 1 :]]
+SECONDS, CLIENTS, WATCHES = [int(it) for it in sys.argv[1:] + ["4", "2000", "1000"][len(sys.argv) - 1 :]]
 PORT, TOKEN, CHANGES = (
     int(os.environ.get("NW_PORT", "23400")),
     "a-token-for-load-tests",
@@ -169,12 +171,13 @@ try:
         time.sleep(0.3)
     view = lambda: {key: json.loads(ask("GET", "/v1/status")[1])["log"][key] for key in ("leads", "term")}
     print(f"the loaded node: {view()}; {memory()}")
-    (few, few_whole), (many, many_whole) = writes(64), writes(CLIENTS)
+    rounds = [(count, *writes(count)) for count in [64, CLIENTS, CLIENTS, 64, CLIENTS, 64, 64, CLIENTS]]
+    few, many = (sum(rate for count, rate, _ in rounds if count == clients) for clients in (64, CLIENTS))
     print(f"ratio {many / few:.2f} (target 0.8)")
     all_watched = watches()
     time.sleep(1)
     print(view(), *re.findall(r"^nodewright_http_.*", ask("GET", "/metrics")[1], re.MULTILINE), sep="\n")
-    holds = many >= 0.8 * few and few_whole and many_whole and all_watched
+    holds = many >= 0.8 * few and all(is_whole for _, _, is_whole in rounds) and all_watched
     print("holds" if holds else "MISSED")
 finally:
     for node in nodes:
