@@ -43,7 +43,7 @@ fn what_does_not_fit_is_a_final_answer_with_both_numbers() {
     assert!(error.contains("PNG"), "{error}");
     let bare = TaskInput { cover: None, ..work(1, "x") };
     let error = client.embed(5, bare, None).expect_err("the server has no image").to_string();
-    assert!(error.contains("cover_image"), "{error}");
+    assert!(error.contains("cover_file"), "{error}");
     assert_eq!(server.stats().open, 0, "those that failed are over too");
 }
 
